@@ -1,11 +1,11 @@
-//! A million items that are written to all the time come back as they were at a second, and again when nothing is left of
-//! their cluster.
+//! A million items that are written to all the time, alone and in transactions, come back as they were at a second, and again
+//! when nothing is left of their cluster.
 
 use super::{CUT_WITHIN, LOOK_PAUSE, SENT_EVERY, archive_at, protect, server, text};
 use evenkeel_client::{AttributeValue, Attributes, Client, Number};
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::{Cluster, Random, binary, data_directory};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write as _;
 use std::path::Path;
 use std::process::Command;
@@ -20,6 +20,8 @@ const TABLE: &str = "stock";
 const COPY: &str = "stock-then";
 const ITEMS: u64 = 1_000_000;
 const CLIENTS: u64 = 8;
+/// Most items of one write. If there are several, it is a transaction.
+const TOGETHER_MAX: u64 = 4;
 /// Writes before the second to which the table is restored, and behind it.
 const WRITES: u64 = 20_000;
 /// How long a write may take on a busy machine.
@@ -49,6 +51,12 @@ struct Load {
 fn wall_ns() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
     since_epoch.as_nanos() as u64
+}
+
+impl Write {
+    fn is_under_way(&self, time_ns: u64) -> bool {
+        (self.from_ns..self.until_ns).contains(&time_ns)
+    }
 }
 
 impl Load {
@@ -94,22 +102,50 @@ async fn write(
         if is_over.load(Ordering::Relaxed) {
             break;
         }
-        let item = random.below(ITEMS / CLIENTS) * CLIENTS + own;
-        let attributes = [("item", item), ("value", value)];
-        let attributes = attributes.map(|(name, number)| (name, AttributeValue::N(Number::from(number))));
+        let drawn = 0..=random.below(TOGETHER_MAX);
+        let items: BTreeSet<u64> = drawn.map(|_| random.below(ITEMS / CLIENTS) * CLIENTS + own).collect();
         let from_ns = wall_ns();
-        client.put(TABLE, attributes.into_iter().collect()).await.expect("nobody disturbs the cluster");
-        writes.entry(item).or_default().push(Write { value, from_ns, until_ns: wall_ns() });
+        put(&client, &items, value).await;
+        let until_ns = wall_ns();
+        for item in items {
+            writes.entry(item).or_default().push(Write { value, from_ns, until_ns });
+        }
         count.fetch_add(1, Ordering::Relaxed);
     }
     writes
+}
+
+/// Gives all of these items a value at once.
+async fn put(client: &Client, items: &BTreeSet<u64>, value: u64) {
+    let with_value = |item: &u64| -> Attributes {
+        let attributes = [("item", *item), ("value", value)].into_iter();
+        attributes.map(|(name, number)| (name, AttributeValue::N(Number::from(number)))).collect()
+    };
+    if let (1, Some(item)) = (items.len(), items.first()) {
+        client.put(TABLE, with_value(item)).await.expect("nobody disturbs the cluster");
+        return;
+    }
+    let transaction = items.iter().fold(client.transaction(), |all, item| all.put(TABLE, with_value(item)));
+    transaction.send().await.expect("nobody else writes these items");
+}
+
+/// For each write that was under way at a time: whether each of its items has it in this content.
+fn under_way(writes: &Writes, time_ns: u64, content: &Content) -> Vec<Vec<bool>> {
+    // A client makes one write at a time.
+    let mut of_clients: HashMap<u64, Vec<bool>> = HashMap::new();
+    for (item, writes) in writes {
+        if let Some(write) = writes.iter().find(|write| write.is_under_way(time_ns)) {
+            of_clients.entry(item % CLIENTS).or_default().push(content[item] == write.value);
+        }
+    }
+    of_clients.into_values().collect()
 }
 
 /// Whether an item may have had a value at a time: that of the last write that was over, or of one that was under way.
 fn may_be(value: u64, writes: Option<&Vec<Write>>, time_ns: u64) -> bool {
     let writes = writes.map(Vec::as_slice).unwrap_or_default();
     let over = writes.iter().rfind(|write| write.until_ns <= time_ns).map_or(0, |write| write.value);
-    let mut under_way = writes.iter().filter(|write| write.from_ns <= time_ns && time_ns < write.until_ns);
+    let mut under_way = writes.iter().filter(|write| write.is_under_way(time_ns));
     value == over || under_way.any(|write| write.value == value)
 }
 
@@ -192,6 +228,11 @@ async fn a_million_items_come_back_to_a_second_and_again_when_their_cluster_is_l
         let writes = writes.get(item);
         assert!(may_be(*value, writes, second * NS_PER_SECOND), "item {item} came back with {value}");
     }
+    let under_way = under_way(&writes, second * NS_PER_SECOND, &then);
+    println!("which items of the writes under way came back with them: {under_way:?}");
+    assert!(under_way.iter().any(|items| items.len() > 1), "no transaction was under way");
+    let is_whole = |items: &Vec<bool>| items.iter().all(|has_it| *has_it == items[0]);
+    assert!(under_way.iter().all(is_whole), "a part of a transaction came back");
 
     let now = content(&cluster.client, TABLE).await;
     for table in [TABLE, COPY] {
