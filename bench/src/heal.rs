@@ -167,6 +167,13 @@ fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
     let prepared = runtime.block_on(LocalSet::new().run_until(prepared));
     let traffic = prepared.map_err(BenchError::in_phase("putting all items"))??;
     println!("{} items put in {:.0} s", plan.items, began.elapsed().as_secs_f64());
+    let watched = |began| {
+        let looks = Looks::start(config.clone(), began).map_err(BenchError::in_phase(PHASE))?;
+        Ok::<_, BenchError>(Run { cluster, plan, began, ends, looks })
+    };
+    // Two copies are enough for a put, so third ones may have fallen behind. While they catch up, the cluster can do less.
+    let whole = runtime.block_on(watched(Instant::now())?.until_whole())?;
+    println!("all copies are up to date {:.0} s later", whole.as_secs_f64());
     let per_second = match plan.per_second {
         Some(per_second) => per_second,
         None => runtime.block_on(traffic.saturate())? * SHARE_OF_MOST,
@@ -174,13 +181,7 @@ fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
     println!("{per_second:.0} operations a second from now on");
     let began = Instant::now();
     let recording = Rc::new(RefCell::new(Recording::new(began, Traffic::KINDS, TURN)));
-    let run = Run {
-        cluster,
-        plan,
-        began,
-        ends,
-        looks: Looks::start(config, began).map_err(BenchError::in_phase(PHASE))?,
-    };
+    let run = watched(began)?;
     let seen = runtime.block_on(LocalSet::new().run_until(run.under_load(&traffic, &recording, per_second)));
     runtime.block_on(traffic.close());
     let report = Report::new(plan, &seen?, &recording.borrow());
@@ -223,15 +224,7 @@ impl Run<'_> {
 
     /// Yields from when on everything was as it should be, and the losses that followed.
     async fn lose_nodes(&mut self) -> Result<(Duration, Vec<Loss>), BenchError> {
-        let patience = self.plan.patience;
-        let Some(whole) = self.until(Duration::ZERO, patience, Groups::are_whole).await? else {
-            let Groups { all, with_three_copies, .. } =
-                self.looks.taken.last().map(|look| look.groups).unwrap_or_default();
-            let reason = format!(
-                "only {with_three_copies} of {all} partitions have three copies up to date after {patience:?}"
-            );
-            return Err(BenchError::Phase { phase: PHASE, reason });
-        };
+        let whole = self.until_whole().await?;
         self.look_on(self.plan.before).await?;
         let mut losses = Vec::new();
         for node in LOST {
@@ -244,6 +237,20 @@ impl Run<'_> {
             self.look_on(AFTER).await?;
         }
         Ok((whole, losses))
+    }
+
+    /// Waits until every partition has three copies that are up to date; yields when that was seen.
+    async fn until_whole(&mut self) -> Result<Duration, BenchError> {
+        let patience = self.plan.patience;
+        let Some(whole) = self.until(Duration::ZERO, patience, Groups::are_whole).await? else {
+            let Groups { all, with_three_copies, .. } =
+                self.looks.taken.last().map(|look| look.groups).unwrap_or_default();
+            let reason = format!(
+                "only {with_three_copies} of {all} partitions have three copies up to date after {patience:?}"
+            );
+            return Err(BenchError::Phase { phase: PHASE, reason });
+        };
+        Ok(whole)
     }
 
     /// Kills a node for good, and waits until the others have made up for it.

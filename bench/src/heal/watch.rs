@@ -11,10 +11,13 @@
 use super::recovery::{Lost, Recovery, follow};
 use crate::error::BenchError;
 use crate::load;
-use evenkeel_client::{Client, ClientConfig, NodeId, PartitionDescription, ReplicaDescription};
+use evenkeel_client::{
+    Client, ClientConfig, NodeId, PartitionDescription, ReplicaDescription, ReplicaReport,
+};
 use evenkeel_model::{MemberKind, Place, Seat};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::rc::Rc;
 use std::thread;
@@ -179,7 +182,8 @@ async fn ask_in_turns(client: &Client, known: Vec<PartitionDescription>) -> Vec<
         let (client, zones) = (client.clone(), Rc::clone(&zones));
         asking.spawn_local(async move {
             sleep(LOOK_EVERY * turn / count).await;
-            ask(&client, partition, &zones).await
+            let (id, generation) = (partition.partition, partition.generation);
+            ask(partition, &zones, async |at| client.replica(id, generation, at).await).await
         });
     }
     let mut partitions = asking.join_all().await;
@@ -187,62 +191,50 @@ async fn ask_in_turns(client: &Client, known: Vec<PartitionDescription>) -> Vec<
     partitions
 }
 
-/// Asks the replicas of a partition how they are. Others that its leader names are asked the next time.
-async fn ask(client: &Client, mut partition: PartitionDescription, zones: &Zones) -> PartitionDescription {
-    let (mut named, mut leader) = (Vec::new(), None);
-    for replica in &mut partition.replicas {
-        let said = client.replica(partition.partition, partition.generation, place(replica)).await;
-        replica.state = said.map(|(report, members)| {
-            named.extend(members);
-            leader = report.leader.or(leader);
-            report
-        });
-    }
-    partition.replicas = renewed(partition.replicas, &named, leader, zones);
-    partition
-}
-
-fn place(replica: &ReplicaDescription) -> Place {
-    Place { node: replica.node, shard: replica.shard }
-}
-
-/// The replicas that the leader names, as they were found if they were asked. A leader that has come since the last look
-/// was not asked, so it joins the others, and names them the next time.
-fn renewed(
-    asked: Vec<ReplicaDescription>,
-    named: &[Seat],
-    leader: Option<Place>,
+/// Asks the replicas of a partition how they are, and those that they name. The members are those that a leader has named
+/// last: one that hands over meanwhile names them too, and so does the next one. If none does, they stay as they were.
+async fn ask(
+    mut partition: PartitionDescription,
     zones: &Zones,
-) -> Vec<ReplicaDescription> {
-    let find = |kind: MemberKind, at: Place| {
-        let found = asked.iter().find(|replica| place(replica) == at);
-        let state = found.map_or(Err("it was not asked yet".to_owned()), |found| found.state.clone());
-        let zone = zones.get(&at.node).cloned().unwrap_or_default();
-        ReplicaDescription { node: at.node, shard: at.shard, zone, kind, state }
-    };
-    if !named.is_empty() {
-        return named.iter().map(|seat| find(seat.kind, seat.place)).collect();
+    replica: impl AsyncFn(Place) -> Result<(ReplicaReport, Vec<Seat>), String>,
+) -> PartitionDescription {
+    let seat = |known: &ReplicaDescription| (Place { node: known.node, shard: known.shard }, known.kind);
+    let mut members: Vec<(Place, MemberKind)> = partition.replicas.iter().map(seat).collect();
+    let mut wanted: VecDeque<Place> = members.iter().map(|(at, _)| *at).collect();
+    let mut said = HashMap::new();
+    while let Some(at) = wanted.pop_front() {
+        let Entry::Vacant(unasked) = said.entry(at) else { continue };
+        unasked.insert(replica(at).await.map(|(report, named)| {
+            wanted.extend(named.iter().map(|seat| seat.place).chain(report.leader));
+            if !named.is_empty() {
+                members = named.iter().map(|seat| (seat.place, seat.kind)).collect();
+            }
+            report
+        }));
     }
-    let unknown = leader.filter(|leader| asked.iter().all(|replica| place(replica) != *leader));
-    let unknown = unknown.map(|leader| find(MemberKind::Storage, leader));
-    asked.into_iter().chain(unknown).collect()
+    let describe = |(at, kind): (Place, MemberKind)| {
+        let zone = zones.get(&at.node).cloned().unwrap_or_default();
+        ReplicaDescription { node: at.node, shard: at.shard, zone, kind, state: said[&at].clone() }
+    };
+    partition.replicas = members.into_iter().map(describe).collect();
+    partition
 }
 
 impl Groups {
     fn of(partitions: &[PartitionDescription]) -> Groups {
         let mut groups = Groups { all: partitions.len(), ..Groups::default() };
         for partition in partitions {
-            let (mut voters, mut copies, mut zones) = (0, 0, BTreeSet::new());
+            let (mut voters, mut copies) = (0, 0);
             for replica in &partition.replicas {
                 let Ok(report) = &replica.state else { continue };
                 voters += 1;
                 // A member that keeps the recent log only has no items.
                 copies += usize::from(report.items > 0 && partition.lag(report) <= LAG_MAX);
-                zones.insert(&replica.zone);
             }
             groups.with_three_voters += usize::from(voters >= COPIES);
             groups.with_three_copies += usize::from(copies >= COPIES);
-            groups.with_crowded_zone += usize::from(zones.len() < voters);
+            let zones: BTreeSet<&str> = partition.replicas.iter().map(|replica| &*replica.zone).collect();
+            groups.with_crowded_zone += usize::from(zones.len() < partition.replicas.len());
         }
         groups
     }
@@ -256,7 +248,6 @@ impl Groups {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_client::ReplicaReport;
     use evenkeel_model::{Ballot, Generation, MemberId, PartitionId, ShardId, Slot};
 
     /// A partition with replicas in these zones. Each has applied so many slots and holds so many items; one that has
@@ -303,27 +294,50 @@ mod tests {
         assert!(!groups.are_whole() && Groups::of(&[whole]).are_whole());
     }
 
-    #[test]
-    fn a_replica_that_its_leader_names_lacks_everything_until_it_is_asked() {
-        let zones = Zones::from([(NodeId(1), "a".to_owned()), (NodeId(4), "a".to_owned())]);
+    /// What a look finds of a partition that was on nodes 1 to 3. Each node that answers is given with the node that it takes
+    /// for the leader, and those that it names as members. Node 4 is in the zone of node 1.
+    async fn found(answers: &[(u32, u32, &[u32])]) -> (Vec<u32>, Groups) {
+        let zones =
+            [1, 2, 3, 4].map(NodeId).into_iter().zip(["a", "b", "c", "a"].map(String::from)).collect();
         let at = |node| Place { node: NodeId(node), shard: ShardId(0) };
-        let seats =
-            [1, 4].map(|node| Seat { member: MemberId(node), kind: MemberKind::Storage, place: at(node) });
-        let found = |named: &[Seat], leader| -> Vec<(u32, bool)> {
-            let asked = partition(&[("a", 900, 5)]).replicas;
-            let replicas = renewed(asked, named, leader, &zones).into_iter();
-            replicas.map(|replica| (replica.node.0, replica.state.is_ok())).collect()
+        let mut known = partition(&[("a", 900, 5), ("b", 900, 5), ("c", 900, 5)]);
+        known.replicas.iter_mut().zip(1..).for_each(|(replica, node)| replica.node = NodeId(node));
+        let report = known.replicas[0].state.clone().unwrap();
+        let replica = async |asked: Place| {
+            let (_, leader, named) =
+                answers.iter().find(|(node, ..)| at(*node) == asked).ok_or("it is gone")?;
+            let seat =
+                |&node: &u32| Seat { member: MemberId(node), kind: MemberKind::Storage, place: at(node) };
+            Ok((
+                ReplicaReport { leader: Some(at(*leader)), ..report.clone() },
+                named.iter().map(seat).collect(),
+            ))
         };
-        assert_eq!(found(&seats, Some(at(1))), [(1, true), (4, false)]);
-        assert_eq!(found(&seats[1..], None), [(4, false)], "the other one has left");
-        assert_eq!(found(&[], Some(at(4))), [(1, true), (4, false)], "the leader itself is new");
-        assert_eq!((found(&[], Some(at(1))), found(&[], None)), (vec![(1, true)], vec![(1, true)]));
+        let found = ask(known, &zones, replica).await;
+        (found.replicas.iter().map(|replica| replica.node.0).collect(), Groups::of(&[found]))
     }
 
-    #[test]
-    fn two_members_in_one_zone_are_noticed_unless_one_is_gone() {
-        let crowded = partition(&[("a", 900, 5), ("a", 900, 5), ("c", 900, 5)]);
-        let replaced = partition(&[("a", 0, 0), ("a", 900, 5), ("b", 900, 5), ("c", 900, 5)]);
-        assert_eq!(Groups::of(&[crowded, replaced]).with_crowded_zone, 1);
+    const WHOLE: Groups = Groups { all: 1, with_three_voters: 1, with_three_copies: 1, with_crowded_zone: 0 };
+
+    #[tokio::test]
+    async fn a_new_member_is_asked_in_the_look_that_hears_of_it() {
+        let named = found(&[(2, 2, &[4, 2, 3]), (3, 2, &[]), (4, 2, &[])]).await;
+        assert_eq!(named, (vec![4, 2, 3], WHOLE));
+        let leads = found(&[(2, 4, &[]), (3, 4, &[]), (4, 4, &[4, 2, 3])]).await;
+        assert_eq!(leads, (vec![4, 2, 3], WHOLE));
+    }
+
+    #[tokio::test]
+    async fn members_of_two_moments_are_never_taken_for_one_group() {
+        let handed_over = found(&[(1, 1, &[1, 2, 3]), (2, 3, &[]), (3, 3, &[4, 2, 3]), (4, 3, &[])]).await;
+        assert_eq!(handed_over, (vec![4, 2, 3], WHOLE));
+        let unsure = found(&[(1, 4, &[]), (2, 4, &[]), (3, 4, &[]), (4, 4, &[])]).await;
+        assert_eq!(unsure, (vec![1, 2, 3], WHOLE));
+    }
+
+    #[tokio::test]
+    async fn two_members_in_one_zone_are_noticed_even_if_one_is_gone() {
+        let (members, groups) = found(&[(2, 2, &[1, 2, 4]), (4, 2, &[])]).await;
+        assert_eq!((members, groups.with_crowded_zone), (vec![1, 2, 4], 1));
     }
 }
