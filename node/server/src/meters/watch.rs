@@ -1,7 +1,8 @@
 //! The time of a core, and how much of it there is to spare.
 //!
-//! A timer looks at the clock again and again as long as there are requests. So none of them has to: the time that was
-//! read last is good enough for buckets that hold a second.
+//! A timer looks at the clock again and again as long as there are many requests. So none of them has to: the time that was
+//! read last is good enough for buckets that hold a second. While requests are rarer than its looks, as those of canaries
+//! are, the timer would cost more than they do. Then each looks by itself, and the core has time to spare.
 
 use crate::rooms::Rooms;
 use evenkeel_admission::{Lateness, Room};
@@ -13,8 +14,9 @@ use std::time::Duration;
 
 /// The pause of the timer. How late it comes shows whether the core has time to spare.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// The timer stops if nobody has asked for the time during so many looks.
+/// The timer makes so many looks in a round. It runs while it is asked at least as often.
 const LOOKS: u32 = 50;
+const ROUND_US: u64 = LOOK_EVERY.as_micros() as u64 * LOOKS as u64;
 
 /// What a core knows of its time.
 pub struct Watch<R> {
@@ -26,19 +28,22 @@ pub struct Watch<R> {
     core: usize,
     room: Cell<Room>,
     is_running: Cell<bool>,
-    is_needed: Cell<bool>,
+    /// How often it was asked in this round.
+    asked: Cell<u32>,
+    /// When the round began, while the timer does not run.
+    round_from_us: Cell<u64>,
 }
 
 impl<R: Runtime> Watch<R> {
-    /// It does not run before somebody asks for the time.
+    /// Its timer does not run yet.
     pub fn new(runtime: R, rooms: Arc<Rooms>, core: usize) -> Rc<Watch<R>> {
         let now_us = Cell::new(runtime.now_ns() / 1000);
         let lateness = Cell::new(Lateness::new(now_us.get()));
-        let (room, is_running, is_needed) = Default::default();
-        Rc::new(Watch { runtime, now_us, lateness, rooms, core, room, is_running, is_needed })
+        let (room, is_running, asked, round_from_us) = Default::default();
+        Rc::new(Watch { runtime, now_us, lateness, rooms, core, room, is_running, asked, round_from_us })
     }
 
-    /// Microseconds of a clock that never goes back, as of the last look. Whoever asks keeps the timer running.
+    /// Microseconds of a clock that never goes back, as of 20 ms ago at most.
     pub fn now_us(self: &Rc<Self>) -> u64 {
         self.wake();
         self.now_us.get()
@@ -46,9 +51,9 @@ impl<R: Runtime> Watch<R> {
 
     /// There is something to do.
     pub fn wake(self: &Rc<Self>) {
-        self.is_needed.set(true);
+        self.asked.set(self.asked.get().saturating_add(1));
         if !self.is_running.get() {
-            self.start();
+            self.look_or_start();
         }
     }
 
@@ -57,7 +62,7 @@ impl<R: Runtime> Watch<R> {
         let now_us = self.runtime.now_ns() / 1000;
         self.now_us.set(now_us);
         if !self.is_running.get() {
-            // There was nothing to do until now.
+            // There was little to do until now.
             self.note(0, now_us);
         }
         now_us
@@ -68,16 +73,22 @@ impl<R: Runtime> Watch<R> {
         self.room.get()
     }
 
-    fn start(self: &Rc<Self>) {
-        self.look();
-        self.is_running.set(true);
-        let watch = Rc::clone(self);
-        self.runtime.spawn(async move { watch.run().await });
+    fn look_or_start(self: &Rc<Self>) {
+        let now_us = self.look();
+        if now_us >= self.round_from_us.get() + ROUND_US {
+            self.round_from_us.set(now_us);
+            self.asked.set(1);
+        }
+        if self.asked.get() >= LOOKS {
+            self.is_running.set(true);
+            let watch = Rc::clone(self);
+            self.runtime.spawn(async move { watch.run().await });
+        }
     }
 
     async fn run(&self) {
         let mut now_us = self.now_us.get();
-        while self.is_needed.replace(false) {
+        while self.asked.take() >= LOOKS {
             for _ in 0..LOOKS {
                 let due_us = now_us + LOOK_EVERY.as_micros() as u64;
                 self.runtime.sleep(LOOK_EVERY).await;
@@ -103,20 +114,40 @@ mod tests {
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 
     #[test]
-    fn it_runs_while_somebody_asks_for_the_time() {
+    fn it_runs_while_many_ask_for_the_time() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let rooms = Arc::new(Rooms::new(2));
         let watch = Watch::new(runtime.clone(), rooms.clone(), 0);
+        let ask_often = || (0..LOOKS).for_each(|_| watch.wake());
         runtime.pass(&disk, Duration::from_secs(5));
         assert!(!watch.is_running.get(), "nobody has asked");
         assert_eq!(watch.now_us(), 5_000_000, "it has looked at once");
+        ask_often();
         runtime.pass(&disk, Duration::from_millis(510));
         assert_eq!((watch.now_us(), watch.room()), (5_500_000, Room::Plenty));
-        runtime.pass(&disk, Duration::from_secs(3));
+        ask_often();
+        runtime.pass(&disk, Duration::from_secs(1));
+        assert!(watch.is_running.get(), "many have asked in the round before");
+        runtime.pass(&disk, Duration::from_secs(2));
         assert!(!watch.is_running.get(), "nobody has asked for more than a second");
         assert_eq!(watch.now_us(), 8_510_000);
+        ask_often();
         rooms.set(1, Room::None);
         runtime.pass(&disk, Duration::from_millis(50));
         assert_eq!(watch.room(), Room::None, "both cores share one machine");
+    }
+
+    #[test]
+    fn rare_requests_look_at_the_clock_themselves_and_start_no_timer() {
+        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let rooms = Arc::new(Rooms::new(2));
+        let watch = Watch::new(runtime.clone(), rooms.clone(), 0);
+        for request in 1..=200 {
+            runtime.pass(&disk, Duration::from_millis(25));
+            assert_eq!((watch.now_us(), watch.is_running.get()), (request * 25_000, false));
+        }
+        rooms.set(1, Room::None);
+        watch.wake();
+        assert_eq!(watch.room(), Room::None, "they hear of the other core all the same");
     }
 }
