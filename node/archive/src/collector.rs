@@ -12,6 +12,7 @@
 //! | taken over | what is not known to be chosen is void |
 //! | created, dropped, begin | the stretch is over; other members have what is not known to be chosen |
 
+use crate::limits::{KEPT_BYTES_MAX, LOG_BYTES_MAX};
 use crate::mistakes;
 use crate::stretch::{Stretch, continues};
 use evenkeel_host::Runtime;
@@ -260,10 +261,20 @@ impl<R: Runtime> Collector<R> {
     pub fn pass(&mut self, mut stretch: Stretch) {
         stretch.pass();
         if stretch.is_waiting() {
+            if !self.may_keep(stretch.spare_bytes()) {
+                stretch.shrink();
+            }
             self.give_back(stretch);
         } else if stretch.is_over && !self.has(stretch.partition) {
             self.forget(stretch.partition);
         }
+    }
+
+    /// Whether a stretch may keep so much memory for its next records. That of a busy partition would grow to the same size
+    /// again, and fresh memory from the kernel costs more than all else that is done with a record.
+    fn may_keep(&self, bytes: usize) -> bool {
+        bytes > LOG_BYTES_MAX
+            && bytes + self.stretches().map(Stretch::spare_bytes).sum::<usize>() <= KEPT_BYTES_MAX
     }
 
     /// Has a partition seen to as soon as its stretch may be.

@@ -30,7 +30,7 @@ pub const TRIED_FOR: Duration = Duration::from_secs(30);
 pub const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// Bytes of the log that are read before what is due is sent.
 pub const READ_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// Memory of a core for records that are to be sent.
+/// Memory of a core for records that are to be sent. As much again may be kept for those to come.
 pub const KEPT_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Partitions of a core that are seen to at the same time.
 pub const PARTITIONS_AT_ONCE: usize = 64;

@@ -159,6 +159,16 @@ impl Stretch {
         self.records.len()
     }
 
+    /// Memory that it has for records to come.
+    pub fn spare_bytes(&self) -> usize {
+        self.records.capacity() - self.records.len()
+    }
+
+    /// Gives that memory back.
+    pub fn shrink(&mut self) {
+        self.records.shrink_to_fit();
+    }
+
     /// The entry at a slot, if it is the last one before these, the last chosen one or behind that.
     pub fn position(&self, slot: Slot) -> Option<Position> {
         match slot.0.checked_sub(self.upto().0) {
@@ -235,7 +245,7 @@ impl Stretch {
 
     /// Gives the memory of its records back. They can be read again.
     pub fn forget(&mut self) {
-        if !self.records.is_empty() {
+        if self.records.capacity() > 0 {
             self.records = Vec::new();
             self.chosen_bytes = 0;
             self.tail.iter_mut().for_each(|waiting| waiting.bytes = 0);
@@ -273,10 +283,10 @@ impl Stretch {
         }
     }
 
-    /// The archive has everything that is chosen: it goes on behind that.
+    /// The archive has everything that is chosen: it goes on behind that. The memory of these records stays for the next ones.
     pub fn pass(&mut self) {
         if let Some(chosen) = self.chosen.take() {
-            self.records = self.records.split_off(std::mem::take(&mut self.chosen_bytes));
+            self.records.drain(..std::mem::take(&mut self.chosen_bytes));
             (self.before, self.first) = (Some(chosen), chosen.slot.next());
             self.kept_behind = self.kept_behind.max(chosen.slot);
         }
@@ -374,6 +384,23 @@ mod tests {
         // What was chosen stays, whoever claims its slot.
         assert!(add(&mut stretch, first, b"late", true).is_some());
         assert_eq!(stretch.place(), Some(second));
+    }
+
+    #[test]
+    fn the_memory_of_what_was_sent_takes_the_next_records() {
+        let begin = Position::default();
+        let mut stretch = Stretch::new(OF, None, Some(begin), Slot(1), 1);
+        let sent = add(&mut stretch, begin, &[1; 10_000], true).unwrap();
+        let waiting = add(&mut stretch, sent, b"2", true).unwrap();
+        stretch.choose(Slot(1), 0);
+        stretch.pass();
+        let spare_bytes = stretch.spare_bytes();
+        assert!(spare_bytes >= 10_000 && stretch.record_bytes() < 200, "{spare_bytes}");
+        add(&mut stretch, waiting, &[3; 5_000], true).unwrap();
+        assert!(stretch.spare_bytes() <= spare_bytes - 5_000, "nothing was added");
+        stretch.shrink();
+        stretch.choose(Slot(3), 0);
+        assert_eq!((slots(stretch.behind(sent)), stretch.spare_bytes()), (vec![2, 3], 0));
     }
 
     #[test]

@@ -72,6 +72,9 @@ pub const SCRUB_PAUSED_LOOK_NS: u64 = 1_000_000_000;
 pub const SCRUB_STRETCH_NS: u64 = 1_000_000_000;
 /// Memory that a scrub reads a segment with.
 pub const SCRUB_READ_BYTES: usize = 64 * 1024;
+/// Memory with which a log is followed that has grown by at least twice as much. Each read costs a core about the same,
+/// whatever its size.
+pub const FOLLOW_READ_BYTES: usize = 1024 * 1024;
 /// Memory that recovery reads a segment with.
 pub const RECOVERY_READ_BYTES: usize = 1024 * 1024;
 

@@ -311,3 +311,17 @@ fn behind_a_damaged_frame_the_log_is_read_on() {
     assert!(lost.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{lost:?}");
     assert!(shown.is_sorted(), "{shown:?}");
 }
+
+#[test]
+fn a_long_log_is_read_in_large_pieces_with_nothing_left_out() {
+    let mut config = config();
+    (config.wal.segment_bytes, config.wal.wal_bytes_max) = (5 << 19, 40 << 20);
+    let (runtime, disk, engine) = started_with(config);
+    assert_eq!(fill(&runtime, &disk, &engine, 0, 1_500), 1_500);
+    let mut shown = Vec::new();
+    let reading = engine.read_log(0, u64::MAX, |_, record| {
+        shown.extend((record.header.kind == RecordKind::Entry).then_some(record.header.slot.0));
+    });
+    assert!(matches!(runtime.block_on(&disk, reading), LogRead::Upto(_)));
+    assert!(shown.into_iter().eq(1..=1_500));
+}

@@ -8,6 +8,7 @@
 //! due later than that, so a reader that stands still makes nobody hurry, and nobody is refused for it.
 
 use super::{Engine, frames::Frames};
+use crate::limits::{FOLLOW_READ_BYTES, SCRUB_READ_BYTES};
 use crate::wal::record::RecordView;
 use evenkeel_host::{Disk, Runtime};
 
@@ -50,7 +51,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         if from >= end {
             return LogRead::Upto(from.max(next));
         }
-        let Some(mut frames) = Frames::before(self, from) else { return self.broken_at(from, next) };
+        let is_long = self.log_bytes_from(from).min(bytes_max) >= 2 * FOLLOW_READ_BYTES as u64;
+        let read_bytes = if is_long { FOLLOW_READ_BYTES } else { SCRUB_READ_BYTES };
+        let Some(mut frames) = Frames::before(self, from, read_bytes) else {
+            return self.broken_at(from, next);
+        };
         let (pace, mut bytes) = (self.pace(|| 0.0), 0);
         while frames.next() < end && bytes < bytes_max.max(1) {
             if self.inner.log.borrow().closing() {

@@ -2,15 +2,12 @@
 //! file is written over.
 
 use super::{Engine, scrub::frame_at};
-use crate::{
-    limits::SCRUB_READ_BYTES,
-    wal::{
-        frame::FRAME_HEADER_BYTES,
-        index::FramePlace,
-        reader::Reader,
-        record::{RecordFault, RecordView, read_record},
-        segment::LiveSegment,
-    },
+use crate::wal::{
+    frame::FRAME_HEADER_BYTES,
+    index::FramePlace,
+    reader::Reader,
+    record::{RecordFault, RecordView, read_record},
+    segment::LiveSegment,
 };
 use evenkeel_host::{Disk, Runtime};
 
@@ -28,12 +25,13 @@ pub(super) struct Frames<D: Disk, R: Runtime> {
 pub(super) struct Records<'a>(&'a [u8]);
 
 impl<D: Disk, R: Runtime> Frames<D, R> {
-    /// Begins with this frame, or with the last one before it whose place is noted. `None` if both are gone.
-    pub(super) fn before(engine: &Engine<D, R>, frame: u64) -> Option<Self> {
+    /// Begins with this frame, or with the last one before it whose place is noted. `None` if both are gone. The disk is
+    /// read `read_bytes` at a time.
+    pub(super) fn before(engine: &Engine<D, R>, frame: u64, read_bytes: usize) -> Option<Self> {
         let FramePlace { frame: next, segment, offset } = engine.noted_place(frame)?;
         let segment = engine.readable_segment(segment)?;
         let segment_bytes = engine.inner.log.borrow().config().segment_bytes;
-        let reader = Reader::new(engine.inner.pages.disk().clone(), segment_bytes, SCRUB_READ_BYTES);
+        let reader = Reader::new(engine.inner.pages.disk().clone(), segment_bytes, read_bytes);
         Some(Frames { engine: engine.clone(), reader, segment_bytes, segment, offset, next })
     }
 

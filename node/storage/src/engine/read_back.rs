@@ -5,7 +5,9 @@
 //! others.
 
 use super::{Engine, Entry, Position, frames::Frames};
-use crate::{mistakes, partition::Waypoint, partitions::read_entry, wal::record::RecordKind};
+use crate::{
+    limits::SCRUB_READ_BYTES, mistakes, partition::Waypoint, partitions::read_entry, wal::record::RecordKind,
+};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId, Slot};
 use std::collections::BTreeMap;
@@ -67,7 +69,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         from: Waypoint,
         to: Waypoint,
     ) -> Option<Rivals> {
-        let mut frames = Frames::before(self, from.frame)?;
+        let mut frames = Frames::before(self, from.frame, SCRUB_READ_BYTES)?;
         let mut found = Rivals::new();
         while frames.next() <= to.frame {
             if self.inner.log.borrow().closing() {
