@@ -308,10 +308,7 @@ mod tests {
                 answers.iter().find(|(node, ..)| at(*node) == asked).ok_or("it is gone")?;
             let seat =
                 |&node: &u32| Seat { member: MemberId(node), kind: MemberKind::Storage, place: at(node) };
-            Ok((
-                ReplicaReport { leader: Some(at(*leader)), ..report.clone() },
-                named.iter().map(seat).collect(),
-            ))
+            Ok((ReplicaReport { leader: Some(at(*leader)), ..report }, named.iter().map(seat).collect()))
         };
         let found = ask(known, &zones, replica).await;
         (found.replicas.iter().map(|replica| replica.node.0).collect(), Groups::of(&[found]))
