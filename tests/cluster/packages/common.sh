@@ -48,11 +48,14 @@ make_debian() {
 # start_machine ROOT GROUP CONSOLE: starts the machine with this root directory, in a new control group. `outer` is then
 # the process that ends with it; the machine's first process is its child.
 start_machine() {
+    # Found out beforehand: in the background, `dirname` would be a child of `outer` too.
+    local here
+    here=$(dirname "${BASH_SOURCE[0]}")
     mkdir "$2"
     # shellcheck disable=SC2016 # for the shell that becomes the machine
     unshare --mount --pid --net --uts --ipc --fork --kill-child \
         bash -c 'echo 0 >"$1/cgroup.procs"; shift; exec unshare --cgroup "$@"' machine "$2" \
-        bash "$(dirname "${BASH_SOURCE[0]}")/machine.sh" "$1" >"$3" 2>&1 &
+        bash "$here/machine.sh" "$1" >"$3" 2>&1 &
     outer=$!
 }
 
