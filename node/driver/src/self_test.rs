@@ -1,8 +1,8 @@
 //! Measures which way of making a write durable is faster on this machine, and how long a wake-up takes.
 //!
-//! A write linked to an fdatasync and a write with `RWF_DSYNC` differ by a factor of thirty in either
-//! direction, depending on the device and on how busy the processors are. So a starting node writes a few
-//! blocks in both ways, taking turns, and keeps the one with the better tail.
+//! A write with `RWF_DSYNC` wakes its core once. One that is linked to an fdatasync wakes it twice, and a thread of
+//! the kernel besides. But on some machines the first kind stalls, and takes thirty times as long. So a starting node
+//! writes a few blocks in both ways, taking turns, and links its writes only if that is plainly faster.
 
 use crate::{
     disk::SyncStrategy,
@@ -18,6 +18,10 @@ use std::{
     rc::Rc,
     time::{Duration, Instant},
 };
+
+/// Writes are linked if the others take more than so many times as long. Chance makes smaller differences, and equal
+/// machines would choose differently (decision 0014).
+const PLAINLY_SLOWER: u64 = 2;
 
 /// Results of the self-test. Times are for durable appends of one block, one at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +43,7 @@ pub struct SelfTest {
 pub struct Latency {
     /// The median.
     pub p50_ns: u64,
-    /// The second-worst value, so that a single hiccup does not decide.
+    /// The second-worst value, so that a single hiccup does not count.
     pub tail_ns: u64,
 }
 
@@ -83,8 +87,16 @@ pub async fn run(ring: &Rc<Ring>, scratch: &Rc<RingFile>, effort: Effort) -> io:
     }
     let appends = samples[0].len();
     let [linked, dsync] = samples.map(summary);
-    let chosen = if dsync.tail_ns < linked.tail_ns { SyncStrategy::Dsync } else { SyncStrategy::Linked };
+    let chosen = choose(linked, dsync);
     Ok(SelfTest { chosen, appends, linked, dsync, wake_up: wake::self_test(ring).await? })
+}
+
+/// Medians decide: the tail of some dozen writes is that of whatever else the machine does.
+fn choose(linked: Latency, dsync: Latency) -> SyncStrategy {
+    match dsync.p50_ns > PLAINLY_SLOWER.saturating_mul(linked.p50_ns) {
+        true => SyncStrategy::Linked,
+        false => SyncStrategy::Dsync,
+    }
 }
 
 fn summary(mut samples: Vec<u64>) -> Latency {
@@ -103,7 +115,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_hiccup_does_not_decide() {
+    fn writes_are_linked_only_where_the_others_stall() {
+        let us = |p50: u64, tail: u64| Latency { p50_ns: p50 * 1000, tail_ns: tail * 1000 };
+        assert_eq!(choose(us(313, 1452), us(323, 2566)), SyncStrategy::Dsync, "chance");
+        assert_eq!(choose(us(374, 3518), us(269, 873)), SyncStrategy::Dsync);
+        assert_eq!(choose(us(88, 4100), us(3000, 4000)), SyncStrategy::Linked, "a tick of the scheduler");
+    }
+
+    #[test]
+    fn one_hiccup_does_not_count() {
         let mut samples = vec![90; 49];
         samples.push(4_000);
         assert_eq!(summary(samples), Latency { p50_ns: 90, tail_ns: 90 });
