@@ -18,6 +18,7 @@ use crate::limits::{HEAL_EVERY, PART_TO_PLAN, STEPS_AT_ONCE};
 use crate::placement::{NodeView, PlacementLimits, Step, View, plan};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{MemberKind, NodeId, NodeLife, Seat};
+use evenkeel_paxos::MEMBERS_MAX;
 use evenkeel_wire::message::{GrowGroup, PassLead, ReplaceMember};
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -48,7 +49,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         self.follow_reports(reign).await?;
         let basis = (self.catalogue.partition().applied(), self.reports.map().version);
         let began_ns = self.parts.runtime.now_ns();
-        if self.survey.is_at_rest(basis, began_ns) {
+        if self.survey.is_at_rest(basis, began_ns, |id| self.reports.group(id).is_some()) {
             return Ok(Duration::ZERO);
         }
         let planning = async {
@@ -61,7 +62,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let (planned, took) = timed(&self.parts.runtime, planning).await;
         let (view, plan) = planned?;
         if plan.steps.is_empty() && plan.waiting.is_empty() && is_whole(&view) {
-            self.survey.rest(basis, began_ns);
+            self.survey.rest(basis, began_ns, &view.groups);
         }
         self.reports.explain(plan.waiting.iter().map(ToString::to_string).collect());
         let most = STEPS_AT_ONCE.saturating_sub(view.under_way.len());
@@ -114,7 +115,8 @@ fn is_whole(view: &View) -> bool {
     let up: HashSet<NodeId> = view.nodes.iter().filter(is_up).map(|node| node.id).collect();
     let mut seats = view.groups.iter().flat_map(|group| &group.seats);
     view.under_way.is_empty()
-        && view.groups.iter().all(|group| group.leader.is_some())
+        // A smaller group may have to grow as soon as its leader is heard.
+        && view.groups.iter().all(|group| group.leader.is_some() || group.seats.len() == MEMBERS_MAX)
         && seats.all(|seat| seat.kind == MemberKind::Storage && up.contains(&seat.place.node))
 }
 
@@ -124,18 +126,18 @@ mod tests {
     use crate::placement::GroupView;
     use evenkeel_model::{MemberId, Place, ShardId};
 
+    fn node(id: u32, life: NodeLife) -> NodeView {
+        NodeView { id: NodeId(id), zone: "a".to_owned(), shards: Vec::new(), life, since_ms: 0 }
+    }
+
+    fn seat(id: u32) -> Seat {
+        let place = Place { node: NodeId(id), shard: ShardId(0) };
+        Seat { member: MemberId(id), kind: MemberKind::Storage, place }
+    }
+
     #[test]
     fn a_cluster_is_at_rest_whatever_became_of_nodes_that_hold_nothing() {
-        let node = |id, life| NodeView {
-            id: NodeId(id),
-            zone: "a".to_owned(),
-            shards: Vec::new(),
-            life,
-            since_ms: 0,
-        };
-        let place = Place { node: NodeId(1), shard: ShardId(0) };
-        let seat = Seat { member: MemberId(1), kind: MemberKind::Storage, place };
-        let group = GroupView { seats: vec![seat], leader: Some(seat.member), ..GroupView::default() };
+        let group = GroupView { seats: vec![seat(1)], leader: Some(MemberId(1)), ..GroupView::default() };
         let is_whole = |own, other| {
             let nodes = vec![node(1, own), node(2, other)];
             is_whole(&View { nodes, groups: vec![group.clone()], ..View::default() })
@@ -144,5 +146,15 @@ mod tests {
             assert!(is_whole(NodeLife::Up, life), "{life}");
             assert_eq!(is_whole(life, NodeLife::Up), life == NodeLife::Up, "{life}");
         }
+    }
+
+    #[test]
+    fn only_a_group_that_may_have_to_grow_is_waited_for() {
+        let is_whole = |members| {
+            let groups = vec![GroupView { seats: (1..=members).map(seat).collect(), ..GroupView::default() }];
+            let nodes = (1..=members).map(|id| node(id, NodeLife::Up)).collect();
+            is_whole(&View { nodes, groups, ..View::default() })
+        };
+        assert_eq!((is_whole(1), is_whole(3)), (false, true));
     }
 }

@@ -24,8 +24,16 @@ pub(super) struct Survey {
     unready: RefCell<HashMap<PartitionId, (MemberId, u64)>>,
     /// If not all groups can be looked at, those behind this one are next.
     turn: Cell<PartitionId>,
-    /// What the last look at a cluster without needs was based on, and when the next one is due all the same.
-    at_rest: Cell<Option<(Basis, u64)>>,
+    rest: RefCell<Option<Rest>>,
+}
+
+/// What is left of the last look at a cluster without needs.
+struct Rest {
+    basis: Basis,
+    /// When the next look is due all the same.
+    until_ns: u64,
+    /// The groups whose leaders had not reported. Each shard tells of a few a second, so that may take minutes.
+    unheard: Vec<PartitionId>,
 }
 
 /// A copy for which a log replica stands in.
@@ -86,14 +94,30 @@ impl Survey {
         has_log.then(|| *self.formers.borrow_mut().entry(row.id).or_insert(unknown))
     }
 
-    /// Whether nothing has changed since the cluster lacked nothing.
-    pub(super) fn is_at_rest(&self, basis: Basis, now_ns: u64) -> bool {
-        self.at_rest.get().is_some_and(|(known, until_ns)| known == basis && now_ns < until_ns)
+    /// Whether nothing has changed since the cluster lacked nothing. It is a change when the last leader is heard.
+    pub(super) fn is_at_rest(
+        &self,
+        basis: Basis,
+        now_ns: u64,
+        is_heard: impl Fn(PartitionId) -> bool,
+    ) -> bool {
+        let mut rest = self.rest.borrow_mut();
+        let goes_on = rest.as_mut().is_some_and(|rest| {
+            let waited = !rest.unheard.is_empty();
+            while rest.unheard.pop_if(|id| is_heard(*id)).is_some() {}
+            rest.basis == basis && now_ns < rest.until_ns && !(waited && rest.unheard.is_empty())
+        });
+        if !goes_on {
+            *rest = None;
+        }
+        goes_on
     }
 
-    /// The cluster lacks nothing.
-    pub(super) fn rest(&self, basis: Basis, now_ns: u64) {
-        self.at_rest.set(Some((basis, now_ns + HEAL_EVERY_AT_REST.as_nanos() as u64)));
+    /// The cluster lacks nothing, as far as is known of these groups.
+    pub(super) fn rest(&self, basis: Basis, now_ns: u64, groups: &[GroupView]) {
+        let unheard = groups.iter().filter(|group| group.leader.is_none()).map(|group| group.id).collect();
+        let until_ns = now_ns + HEAL_EVERY_AT_REST.as_nanos() as u64;
+        self.rest.replace(Some(Rest { basis, until_ns, unheard }));
     }
 
     /// Leaves out groups if there are too many for one plan. Those that may lack something stay; the others have their
@@ -230,6 +254,26 @@ mod tests {
             successor.begin(begins_ms);
             let found = successor.former(&row(with(log)), begins_ms);
             assert_eq!(found, Some(Former { place: None, lost_ms }), "another reign begins at {begins_ms}");
+        }
+    }
+
+    #[test]
+    fn rest_ends_with_a_change_with_its_time_or_when_the_last_leader_is_heard() {
+        let (survey, basis) = (Survey::default(), (Slot(9), 1));
+        let group = |id, leader| GroupView { id: PartitionId(id), leader, ..GroupView::default() };
+        let groups = [group(1, Some(MemberId(1))), group(2, None), group(3, None)];
+        let is_at_rest = |heard: &[u64]| survey.is_at_rest(basis, 0, |id| heard.contains(&id.0));
+        survey.rest(basis, 0, &groups);
+        assert!(is_at_rest(&[1]) && is_at_rest(&[1, 3]));
+        assert!(!is_at_rest(&[1, 2, 3]));
+        assert!(!is_at_rest(&[1, 2, 3]), "until a look has found nothing to do");
+
+        let until_ns = HEAL_EVERY_AT_REST.as_nanos() as u64;
+        for (then, now_ns, goes_on) in
+            [(basis, until_ns - 1, true), (basis, until_ns, false), ((Slot(10), 1), 0, false)]
+        {
+            survey.rest(basis, 0, &groups[..1]);
+            assert_eq!(survey.is_at_rest(then, now_ns, |_| true), goes_on, "{then:?} at {now_ns}");
         }
     }
 
