@@ -265,7 +265,7 @@ pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = Told>>(
         // started knows no more than this one, so they have their turns until somebody has heard the report.
         let is_lost = !is_anybody_there || !is_heard.get();
         guide = is_lost.then(|| next_node(nodes, reporter.own.node, guide)).flatten();
-        runtime.sleep(if is_heard.get() { REPORT_EVERY } else { REPORT_SOON }).await;
+        runtime.until_round(if is_heard.get() { REPORT_EVERY } else { REPORT_SOON }).await;
     }
 }
 

@@ -47,7 +47,7 @@ pub async fn see_to_strangers<D: Disk, R: Runtime>(succession: &Rc<Succession<D,
     let mut forlorn_since: HashMap<PartitionId, u64> = HashMap::new();
     let (mut turn, mut refused) = (None, Vec::new());
     for round in 0_u64.. {
-        succession.runtime.sleep(STRANGERS_ASK_EVERY).await;
+        succession.runtime.until_round(STRANGERS_ASK_EVERY).await;
         if succession.is_closing() {
             continue;
         }

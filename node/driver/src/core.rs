@@ -243,9 +243,10 @@ where
                 glommio::executor().create_task_queue(Shares::Static(1), Latency::NotImportant, "awake");
             let watcher = glommio::spawn_local_into(awake::watch(Rc::clone(&ring)), least);
             let watcher = watcher.expect("its task queue was just made");
+            let runtime = core.runtime();
             let heartbeat = glommio::spawn_local(async move {
-                while let Some(pause) = heartbeat {
-                    glommio::timer::sleep(pause).await;
+                while let Some(period) = heartbeat {
+                    runtime.until_round(period).await;
                 }
             });
             let result = make(core).await;

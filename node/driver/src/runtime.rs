@@ -64,7 +64,33 @@ impl Runtime for GlommioRuntime {
         glommio::timer::sleep(duration)
     }
 
+    fn until_round(&self, period: Duration) -> impl Future<Output = ()> {
+        glommio::timer::sleep(rest_of_round(self.now_ns(), period))
+    }
+
     fn random(&self) -> u64 {
         getrandom::u64().expect("the kernel's random source works on every supported kernel")
+    }
+}
+
+/// The time until the clock of a core shows the next multiple of `period`. Each core has a clock of its own, so the
+/// rounds of a cluster do not all come at once.
+fn rest_of_round(now_ns: u64, period: Duration) -> Duration {
+    let period_ns = u64::try_from(period.as_nanos()).unwrap_or(u64::MAX).max(1);
+    Duration::from_nanos(period_ns - now_ns % period_ns)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_end_together_whenever_they_began() {
+        let end_ms = |now_ms: u64, period_ms| {
+            let rest = rest_of_round(now_ms * 1_000_000, Duration::from_millis(period_ms));
+            u128::from(now_ms) + rest.as_millis()
+        };
+        assert_eq!([end_ms(7_003, 1000), end_ms(7_512, 500), end_ms(7_900, 100)], [8_000; 3]);
+        assert_eq!(end_ms(8_000, 1000), 9_000, "no round is done twice");
     }
 }

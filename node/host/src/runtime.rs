@@ -32,6 +32,12 @@ pub trait Runtime: Clone + 'static {
     /// Resolves when `duration` has passed.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
 
+    /// The pause of work that is done again and again: at most `period`. An executor may end the pauses of all such work
+    /// together, because waking a core costs more than most of it.
+    fn until_round(&self, period: Duration) -> impl Future<Output = ()> {
+        self.sleep(period)
+    }
+
     /// The result of a future, or `None` if that takes longer than `patience`.
     fn within<F: Future>(&self, patience: Duration, future: F) -> impl Future<Output = Option<F::Output>> {
         async move {

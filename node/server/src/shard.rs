@@ -154,7 +154,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     service.start_control();
     // In a task of its own: each batch of datagrams wakes it several times, and would wake the work below as well.
     core.spawn(endpoint.run(ServiceHandle(service.clone())));
-    let ended = work(&core, &plan, &service, &endpoint, ready).await;
+    let ended = work(&plan, &service, &endpoint, ready).await;
     hand_over(&core, &service).await;
     drain(&core, &service).await;
     endpoint.shutdown().await;
@@ -206,7 +206,6 @@ async fn drain(core: &Core, service: &Service) {
 
 /// Reports until the shard shall stop, or its log has failed.
 async fn work(
-    core: &Core,
     plan: &ShardPlan,
     service: &Rc<Service>,
     endpoint: &Endpoint,
@@ -246,7 +245,7 @@ async fn work(
         if let Some(failure) = service.shard.failure() {
             return Err(failure.into());
         }
-        let mut pause = pin!(core.sleep(REPORT_EVERY));
+        let mut pause = pin!(service.runtime.until_round(REPORT_EVERY));
         let mut stopped = pin!(stop.wait_for(|stop| *stop));
         let over = poll_fn(|context| {
             if !registered && let Poll::Ready(result) = registering.as_mut().poll(context) {

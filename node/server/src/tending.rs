@@ -64,13 +64,13 @@ async fn see_to_changes(service: &Rc<Service>) {
 async fn look_at_meters(service: &Service) {
     loop {
         service.meters.tick(&service.shard, service.links.busy()).await;
-        service.runtime.sleep(METERS_EVERY).await;
+        service.runtime.until_round(METERS_EVERY).await;
     }
 }
 
 async fn tell_of_room(service: &Service) {
     loop {
-        service.runtime.sleep(SAID_EVERY).await;
+        service.runtime.until_round(SAID_EVERY).await;
         if service.meters.watch.room() == Room::None {
             service.links.say_no_room();
         }
@@ -82,7 +82,7 @@ async fn tell_of_led(service: &Service) {
     let news = service.shard.led_news();
     loop {
         service.led.note(&service.shard, &news, service.identity.place.shard);
-        service.runtime.sleep(SAID_EVERY).await;
+        service.runtime.until_round(SAID_EVERY).await;
     }
 }
 
@@ -90,7 +90,7 @@ async fn tell_of_led(service: &Service) {
 async fn follow_shares(service: &Rc<Service>) {
     let (natives, mut leader) = (&service.meters.natives, None);
     loop {
-        service.runtime.sleep(SAID_EVERY).await;
+        service.runtime.until_round(SAID_EVERY).await;
         let used = natives.ask(service.runtime.now_ns() / 1000);
         if used.tables.is_empty() {
             continue;

@@ -48,7 +48,7 @@ impl Said {
 pub async fn tell_wishes(service: &Rc<Service>) {
     let (mut leader, mut said) = (None, Said::default());
     loop {
-        service.runtime.sleep(SAID_EVERY).await;
+        service.runtime.until_round(SAID_EVERY).await;
         let wishes = service.meters.wishes();
         if said.is_due(&wishes) {
             let message = ShardWishes { place: service.identity.place, wishes };

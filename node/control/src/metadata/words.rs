@@ -29,7 +29,7 @@ impl<R: Runtime> Keeper<R> {
                     asked.push((node, Box::pin(self.hear_from(node))));
                 }
             }
-            let mut pause = pin!(self.runtime.sleep(LED_ASKED_EVERY));
+            let mut pause = pin!(self.runtime.until_round(LED_ASKED_EVERY));
             poll_fn(|context| {
                 asked.retain_mut(|(_, answer)| answer.as_mut().poll(context).is_pending());
                 pause.as_mut().poll(context)
