@@ -1,14 +1,14 @@
 //! What a core does about its log: it reads it once more, in the background, and sees to it that the archive has all of it.
 //!
 //! ```text
-//! log on disk ──► Collector ── chosen entries, in stretches ──► what does the archive have?
+//! the log ──────► Collector ── chosen entries, in stretches ──► what does the archive have?
 //!      ▲                                                        ├ it ends inside: the rest is sent
 //!      │                                                        ├ all of it: nothing more to do
 //!      └──────────── held until the archive has them ◄──────────┴ it lacks what comes before: others may have that;
 //!                                                                 else a base is made of what is here
 //! ```
 //!
-//! The log is the queue. Nothing hangs on the write path, and a restart, a new leader, a split and a store that was away are
+//! The log is the queue. No write waits for it, and a restart, a new leader, a split and a store that was away are
 //! one case. A core remembers nothing of the archive that it could not read there again.
 
 use crate::breath::Breath;
@@ -122,11 +122,24 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
 
     async fn keep(self: &Rc<Self>) {
         loop {
-            self.runtime.within(Duration::from_nanos(self.pause_ns()), self.wishes.heard()).await;
+            self.read_along().await;
             self.take_agreed();
             if self.has_something_to_do() {
                 self.look().await;
             }
+        }
+    }
+
+    /// Until the next look is due, takes in what is written while it is still in memory.
+    async fn read_along(&self) {
+        let until_ns = self.runtime.now_ns() + self.pause_ns();
+        while let Some(left_ns @ 1..) = until_ns.checked_sub(self.runtime.now_ns()) {
+            let written = unless(self.wishes.heard(), self.engine.until_fresh());
+            let written = self.runtime.within(Duration::from_nanos(left_ns), written).await.flatten();
+            if written.is_none() || self.is_full() {
+                return;
+            }
+            self.read().await;
         }
     }
 

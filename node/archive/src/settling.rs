@@ -134,12 +134,13 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }
     }
 
-    fn is_full(&self) -> bool {
+    /// Whether the records that are to be sent take all the memory that they may.
+    pub(crate) fn is_full(&self) -> bool {
         self.log.borrow().record_bytes() > self.settings.kept_bytes
     }
 
     /// Reads a part of the log; returns whether there is more.
-    async fn read(&self) -> bool {
+    pub(crate) async fn read(&self) -> bool {
         let from = self.reader.upto();
         if from >= self.engine.next_frame() {
             return false;

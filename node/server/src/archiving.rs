@@ -6,7 +6,7 @@
 use crate::config::{ArchiveSection, NodeConfig, When};
 use crate::live::Live;
 use crate::service::{CoreArchiver, CoreShard};
-use evenkeel_archive::limits::KEPT_BYTES_MAX;
+use evenkeel_archive::limits::{FRESH_BYTES_MAX, KEPT_BYTES_MAX};
 use evenkeel_archive::{ArchiveReferee, Courier, CourierLimits, Settings, courier, names};
 use evenkeel_control::CallError;
 use evenkeel_driver::{GlommioRuntime, UringDisk};
@@ -220,6 +220,7 @@ impl CoreArchive {
             reference_bytes_per_second: Box::new(move || live.reference_bytes_per_second()),
         };
         let (shard, engine) = (Rc::clone(shard), way.engine.clone());
+        engine.keep_fresh(FRESH_BYTES_MAX);
         let archiver =
             CoreArchiver::new(archive.cluster, shard, engine, way.background, archive.courier, settings);
         way.referee.meet(&archiver);

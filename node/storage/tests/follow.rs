@@ -200,6 +200,7 @@ impl Known {
             (10..=15, _) => self.runtime.pass(&self.disk, Duration::from_millis(self.random.below(30))),
             (16..=21, _) => self.read(),
             (22..=24, _) => self.hold(),
+            (25..=26, _) => self.engine.keep_fresh(self.random.below(40_000) as usize),
             (_, Some(generation)) => self.append(id, generation),
         }
         if self.engine.log_bytes_from(self.held.0) > 3 * SEGMENT_BYTES {
@@ -230,6 +231,27 @@ fn fill(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, slot: u64
         }
     }
     slot + most
+}
+
+#[test]
+fn a_reader_that_keeps_up_needs_no_disk() {
+    let (runtime, disk, engine) = started_with(followed(32));
+    engine.keep_fresh(16_000);
+    let (mut next, mut slot) = (engine.next_frame(), 0);
+    for (puts, is_wiped) in [(9, false), (3, true), (4, true)] {
+        let wanted: Vec<u64> = (slot + 1..=slot + puts).collect();
+        slot = fill(&runtime, &disk, &engine, slot, puts);
+        runtime.block_on(&disk, engine.until_fresh());
+        for file in disk.file_ids().into_iter().filter(|_| is_wiped) {
+            disk.set_content(file, vec![0; disk.content(file).len()]);
+        }
+        let mut shown = Vec::new();
+        let reading = engine.read_log(next, u64::MAX, |_, record| shown.push(record.header.slot.0));
+        assert_eq!(runtime.block_on(&disk, reading), LogRead::Upto(engine.next_frame()));
+        assert_eq!(shown, wanted);
+        next = engine.next_frame();
+    }
+    runtime.stop();
 }
 
 /// Makes everything in the log unnecessary for its partition.

@@ -169,6 +169,8 @@ impl World {
         let shard = Rc::new(Shard::open(engine.clone(), life.clone(), config, &recovery).unwrap());
         let settings =
             Settings { every: EVERY, kept_bytes: 1 << 20, reference_bytes_per_second: Box::new(|| 1 << 30) };
+        // One core reads everything from its disk, and one has little memory.
+        engine.keep_fresh([64 << 10, 4 << 10, 0][core % 3]);
         let archiver = Archiver::new(CLUSTER, shard.clone(), engine.clone(), life.clone(), courier, settings);
         referee.meet(&archiver);
         life.spawn(archiver.clone().run());

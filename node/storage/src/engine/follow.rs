@@ -6,11 +6,16 @@
 //!
 //! What a reader has not dealt with yet it may hold. The log stays for it as long as all of the log is short: merges are
 //! due later than that, so a reader that stands still makes nobody hurry, and nobody is refused for it.
+//!
+//! A reader that keeps up may have the newest records kept in memory (`wal::fresh`), and needs no disk then.
 
-use super::{Engine, frames::Frames};
+use super::Engine;
+use super::frames::{Frames, Records};
 use crate::limits::{FOLLOW_READ_BYTES, SCRUB_READ_BYTES};
+use crate::wal::fresh::{Batch, Fresh};
 use crate::wal::record::RecordView;
 use evenkeel_host::{Disk, Runtime};
+use std::future::poll_fn;
 
 /// How far the log was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +38,17 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         log.ring.bytes_from(frame).unwrap_or_else(|| log.ring.bytes_used())
     }
 
+    /// From now on up to so many bytes of the newest records stay in memory until they are read. As much again is taken
+    /// for what is being read.
+    pub fn keep_fresh(&self, bytes_max: usize) {
+        self.inner.log.borrow_mut().fresh = Fresh::new(bytes_max);
+    }
+
+    /// Resolves when it is time to read what is [kept in memory](Self::keep_fresh); never if nothing is.
+    pub async fn until_fresh(&self) {
+        poll_fn(|context| self.inner.log.borrow_mut().fresh.poll_enough(context)).await;
+    }
+
     /// Shows the records of durable frames from one on, in order, until about `bytes_max` were read. It pauses as merges
     /// do. With 0 it begins with the oldest frame of the log. `visit` also gets the frame of each record. If the engine is
     /// closed meanwhile, it ends where it is.
@@ -50,6 +66,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         };
         if from >= end {
             return LogRead::Upto(from.max(next));
+        }
+        let fresh = self.inner.log.borrow_mut().fresh.take(from, next);
+        if let Some(fresh) = fresh {
+            return self.read_fresh(fresh, from, visit).await;
         }
         let is_long = self.log_bytes_from(from).min(bytes_max) >= 2 * FOLLOW_READ_BYTES as u64;
         let read_bytes = if is_long { FOLLOW_READ_BYTES } else { SCRUB_READ_BYTES };
@@ -76,6 +96,24 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
         // Behind `end` there is at most a frame without records.
         LogRead::Upto(if frames.next() == end { next } else { frames.next() })
+    }
+
+    async fn read_fresh(
+        &self,
+        fresh: Batch,
+        from: u64,
+        mut visit: impl FnMut(u64, &RecordView<'_>),
+    ) -> LogRead {
+        let pace = self.pace(|| 0.0);
+        for (frame, records) in fresh.frames(from) {
+            for record in Records(records) {
+                visit(frame, &record.expect("this program has written it, and no disk has had it"));
+            }
+            pace.breathe().await;
+        }
+        let next = fresh.next();
+        self.inner.log.borrow_mut().fresh.give_back(fresh);
+        LogRead::Upto(next)
     }
 
     /// A frame cannot be read: the walk goes on at the next one whose place is noted, or at `next`.

@@ -22,7 +22,7 @@ pub(super) struct Frames<D: Disk, R: Runtime> {
 }
 
 /// The records of a frame, as they are stored.
-pub(super) struct Records<'a>(&'a [u8]);
+pub(super) struct Records<'a>(pub(super) &'a [u8]);
 
 impl<D: Disk, R: Runtime> Frames<D, R> {
     /// Begins with this frame, or with the last one before it whose place is noted. `None` if both are gone. The disk is

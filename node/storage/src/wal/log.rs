@@ -12,6 +12,7 @@ use super::{
     WalConfig,
     commit::Commits,
     frame::{self, FRAME_HEADER_BYTES, FrameHeader},
+    fresh::Fresh,
     record::{RecordHeader, record_bytes, write_record},
     recovery::Found,
     segment::{Place, SegmentRing},
@@ -92,6 +93,7 @@ pub(crate) struct Log<D: Disk> {
     identity: Identity,
     pub(crate) ring: SegmentRing,
     pub(crate) commits: Rc<Commits>,
+    pub(crate) fresh: Fresh,
     /// Frames that wait to be written, in order; the last one takes records.
     queue: VecDeque<Building<D::Buffer>>,
     pool: Vec<D::Buffer>,
@@ -142,6 +144,7 @@ impl<D: Disk> Log<D> {
             identity,
             ring,
             commits: Commits::new(last),
+            fresh: Fresh::default(),
             queue: VecDeque::new(),
             pool: Vec::new(),
             flights: [None, None],
@@ -355,6 +358,7 @@ impl<D: Disk> Log<D> {
         };
         self.release_wanted = false;
         self.previous = frame::seal(&header, &mut buffer[..bytes]);
+        self.fresh.note(sequence, &buffer[FRAME_HEADER_BYTES..used]);
         self.covered = header.durable;
         self.run_started = true;
         self.sequence_next += 1;

@@ -3,12 +3,13 @@
 //! [`record`] and [`frame`] are the format, with `split` for the payload of one kind and `view` for that of entries. `segment` is the ring of files, and
 //! `index` finds frames in them. `log` and `writer` write; `commit` releases waiting tasks. `recovery` reads everything
 //! back through `reader`, and `salvage` reads what is left of a damaged log. `later` refuses a log that a later version
-//! has written.
+//! has written. `fresh` keeps the newest records for a reader.
 //!
 //! The log knows partitions only as numbers in records, and does not know what their entries mean.
 
 pub(crate) mod commit;
 pub mod frame;
+pub(crate) mod fresh;
 pub(crate) mod index;
 mod later;
 pub(crate) mod log;
