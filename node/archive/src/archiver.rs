@@ -17,10 +17,11 @@ use crate::collector::{About, Collector, Keeps};
 use crate::comparing::References;
 use crate::counts::{Counts, add};
 use crate::courier::Courier;
-use crate::limits::LOOK_EVERY;
+use crate::limits::{LOOK_EVERY, OBJECT_ROOM_BYTES_MAX};
 use crate::live::Bases;
 use crate::names::Folder;
 use crate::restoring::Loads;
+use crate::rooms::Rooms;
 use crate::settling::Reader;
 use crate::wanted::{Until, Wanted};
 use crate::wishes::Wishes;
@@ -75,6 +76,8 @@ pub struct Archiver<D: Disk, R: Runtime> {
     /// What of the log the archive may lack.
     pub(crate) log: RefCell<Collector<R>>,
     pub(crate) reader: Reader,
+    /// The memory of objects that were sent.
+    pub(crate) object_rooms: RefCell<Rooms>,
     pub(crate) wishes: Wishes,
     pub(crate) bases: Bases,
     pub(crate) references: References,
@@ -102,6 +105,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             counts: Counts::default(),
             log: RefCell::new(Collector::new(runtime.clone(), settings.every)),
             reader,
+            object_rooms: RefCell::new(Rooms::new(OBJECT_ROOM_BYTES_MAX)),
             wishes: Wishes::default(),
             bases: Bases::default(),
             references: References::default(),

@@ -12,8 +12,9 @@
 //! | taken over | what is not known to be chosen is void |
 //! | created, dropped, begin | the stretch is over; other members have what is not known to be chosen |
 
-use crate::limits::{KEPT_BYTES_MAX, LOG_BYTES_MAX};
+use crate::limits::KEPT_BYTES_MAX;
 use crate::mistakes;
+use crate::rooms::Rooms;
 use crate::stretch::{Stretch, continues};
 use evenkeel_host::Runtime;
 use evenkeel_model::{Generation, PartitionId, Slot, TableId};
@@ -53,13 +54,16 @@ pub(crate) struct Collector<R> {
     over: Vec<Stretch>,
     /// The last place of each partition up to which the archive is known to have all of it.
     known: HashMap<PartitionId, Position>,
+    /// The memory of records that were sent.
+    rooms: Rooms,
 }
 
 impl<R: Runtime> Collector<R> {
     /// Knows nothing yet.
     pub fn new(runtime: R, every: Duration) -> Collector<R> {
         let every_ns = every.as_nanos() as u64;
-        Collector { runtime, every_ns, open: BTreeMap::new(), over: Vec::new(), known: HashMap::new() }
+        let (open, over, known) = Default::default();
+        Collector { runtime, every_ns, open, over, known, rooms: Rooms::new(KEPT_BYTES_MAX) }
     }
 
     /// Up to where the archive is known to have a partition.
@@ -123,6 +127,9 @@ impl<R: Runtime> Collector<R> {
             if self.runtime.errs(mistakes::RIVAL_KEPT) && stretch.position(header.slot).is_some_and(is_rival)
             {
                 return;
+            }
+            if keeps {
+                stretch.make_room(record, &mut self.rooms);
             }
             if stretch.take(frame, record, keeps) {
                 self.choose_upto(id, header.chosen);
@@ -259,22 +266,12 @@ impl<R: Runtime> Collector<R> {
 
     /// Takes a stretch back of which nobody here has to send anything more.
     pub fn pass(&mut self, mut stretch: Stretch) {
-        stretch.pass();
+        stretch.pass(&mut self.rooms);
         if stretch.is_waiting() {
-            if !self.may_keep(stretch.spare_bytes()) {
-                stretch.shrink();
-            }
             self.give_back(stretch);
         } else if stretch.is_over && !self.has(stretch.partition) {
             self.forget(stretch.partition);
         }
-    }
-
-    /// Whether a stretch may keep so much memory for its next records. That of a busy partition would grow to the same size
-    /// again, and fresh memory from the kernel costs more than all else that is done with a record.
-    fn may_keep(&self, bytes: usize) -> bool {
-        bytes > LOG_BYTES_MAX
-            && bytes + self.stretches().map(Stretch::spare_bytes).sum::<usize>() <= KEPT_BYTES_MAX
     }
 
     /// Has a partition seen to as soon as its stretch may be.

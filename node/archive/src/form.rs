@@ -121,10 +121,8 @@ fn checksum(head: &[u8], body: &[u8]) -> u128 {
 }
 
 /// The beginning of an object: room for its header.
-fn begin(body_bytes: usize) -> Vec<u8> {
-    let mut object = Vec::with_capacity(HEADER_BYTES + body_bytes);
-    object.resize(HEADER_BYTES, 0);
-    object
+fn begin() -> Vec<u8> {
+    vec![0; HEADER_BYTES]
 }
 
 /// Completes an object whose body stands behind the room for its header.
@@ -208,6 +206,22 @@ pub fn encode_log(
     before: Position,
     records: &[u8],
 ) -> (LogName, Bytes) {
+    encode_log_in(Vec::new(), folder, generation, before, records)
+}
+
+/// How long the object is that holds so many bytes of records.
+pub(crate) const fn log_object_bytes(record_bytes: usize) -> usize {
+    HEADER_BYTES + LOG_HEADER_BYTES + record_bytes
+}
+
+/// As [`encode_log`], in a piece of memory that may have served before.
+pub(crate) fn encode_log_in(
+    mut object: Vec<u8>,
+    folder: Folder,
+    generation: Generation,
+    before: Position,
+    records: &[u8],
+) -> (LogName, Bytes) {
     let (mut last, mut time, mut rest) = (None, Timestamp(0), records);
     while !rest.is_empty() {
         let (record, taken) = read_record(rest).expect("these records were written here");
@@ -225,7 +239,10 @@ pub fn encode_log(
         after: last.checksum,
         is_end: ends_log(folder.partition, &last),
     };
-    let mut object = begin(LOG_HEADER_BYTES + records.len());
+    object.clear();
+    // Objects that are about as long fit into the memory of each other.
+    object.reserve_exact(log_object_bytes(records.len().next_power_of_two()));
+    object.resize(HEADER_BYTES, 0);
     object.extend(name.first.0.to_le_bytes());
     object.extend(name.last.0.to_le_bytes());
     object.extend(name.before.to_le_bytes());
@@ -414,7 +431,7 @@ impl Parts {
             generation,
             slot,
             writer,
-            part: begin(0),
+            part: begin(),
             part_items: 0,
             parts: Vec::new(),
             last: Vec::new(),
@@ -448,7 +465,7 @@ impl Parts {
         let part = self.parts.last_mut().filter(|_| self.part_items > 0)?;
         part.items = std::mem::take(&mut self.part_items);
         let (folder, generation) = (self.folder, self.generation);
-        let object = std::mem::replace(&mut self.part, begin(0));
+        let object = std::mem::replace(&mut self.part, begin());
         Some((part.name, seal(object, Header { folder, generation, kind: FormKind::Part })))
     }
 
@@ -468,7 +485,7 @@ impl Parts {
         let Parts { folder, generation, writer, parts, hash, bytes, .. } = self;
         let items: u64 = parts.iter().map(|part| part.items).sum();
         let count = u32::try_from(parts.len()).expect("parts are megabytes");
-        let mut object = begin(0);
+        let mut object = begin();
         object.extend(at.slot.0.to_le_bytes());
         object.extend(at.checksum.to_le_bytes());
         object.extend(time.0.to_le_bytes());

@@ -34,6 +34,7 @@ mod plan;
 mod rebuild;
 mod referee;
 mod restoring;
+mod rooms;
 mod runner;
 mod runs;
 mod settling;

@@ -32,6 +32,8 @@ pub const LOOK_EVERY: Duration = Duration::from_secs(10);
 pub const READ_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Memory of a core for records that are to be sent. As much again may be kept for those to come.
 pub const KEPT_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Memory of objects that were sent, which a core keeps for the next ones.
+pub const OBJECT_ROOM_BYTES_MAX: usize = 4 * LOG_BYTES_MAX;
 /// Memory of a core for the newest records of its log. They are read from the disk if the archiver is further behind.
 pub const FRESH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Partitions of a core that are seen to at the same time.

@@ -5,7 +5,7 @@
 
 use crate::archiver::Archiver;
 use crate::counts::add;
-use crate::form::encode_log;
+use crate::form::{encode_log_in, log_object_bytes};
 use crate::limits::{LOG_BYTES_MAX, PARTITIONS_AT_ONCE, READ_BYTES_MAX};
 use crate::live::Lost;
 use crate::mistakes;
@@ -438,9 +438,13 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         while !rest.is_empty() {
             let bytes = first_records(rest);
             self.breath.before(bytes).await;
-            let (name, object) = encode_log(folder, generation, at, &rest[..bytes]);
+            let room = self.object_rooms.borrow_mut().take(log_object_bytes(bytes)).unwrap_or_default();
+            let (name, object) = encode_log_in(room, folder, generation, at, &rest[..bytes]);
             self.bases.add_log(folder.partition, object.len() as u64);
-            self.put(name.in_folder(folder), object).await?;
+            self.put(name.in_folder(folder), object.clone()).await?;
+            if let Ok(room) = object.try_into_mut() {
+                self.object_rooms.borrow_mut().keep(room.into());
+            }
             at = Position { slot: name.last, checksum: name.after };
             self.log.borrow_mut().know(folder.partition, at);
             rest = &rest[bytes..];

@@ -7,9 +7,10 @@
 //! ```
 
 use crate::form::add_record;
+use crate::rooms::Rooms;
 use evenkeel_model::{Generation, PartitionId, Slot, TableId};
 use evenkeel_storage::Position;
-use evenkeel_storage::wal::record::{RecordView, read_record, stored_checksum};
+use evenkeel_storage::wal::record::{RecordView, read_record, record_bytes, stored_checksum};
 use std::collections::VecDeque;
 
 /// An entry that is not known to be chosen.
@@ -159,14 +160,15 @@ impl Stretch {
         self.records.len()
     }
 
-    /// Memory that it has for records to come.
-    pub fn spare_bytes(&self) -> usize {
-        self.records.capacity() - self.records.len()
-    }
-
-    /// Gives that memory back.
-    pub fn shrink(&mut self) {
-        self.records.shrink_to_fit();
+    /// Moves its records into a spare piece of memory, if one more would not fit where they are.
+    pub fn make_room(&mut self, record: &RecordView<'_>, rooms: &mut Rooms) {
+        let bytes = self.records.len() + record_bytes(record.payload.len());
+        if bytes > self.records.capacity()
+            && let Some(mut room) = rooms.take(bytes)
+        {
+            room.extend_from_slice(&self.records);
+            self.records = room;
+        }
     }
 
     /// The entry at a slot, if it is the last one before these, the last chosen one or behind that.
@@ -283,10 +285,11 @@ impl Stretch {
         }
     }
 
-    /// The archive has everything that is chosen: it goes on behind that. The memory of these records stays for the next ones.
-    pub fn pass(&mut self) {
+    /// The archive has everything that is chosen: it goes on behind that, and gives up the memory of these records.
+    pub fn pass(&mut self, rooms: &mut Rooms) {
         if let Some(chosen) = self.chosen.take() {
-            self.records.drain(..std::mem::take(&mut self.chosen_bytes));
+            let waiting = self.records[std::mem::take(&mut self.chosen_bytes)..].to_vec();
+            rooms.keep(std::mem::replace(&mut self.records, waiting));
             (self.before, self.first) = (Some(chosen), chosen.slot.next());
             self.kept_behind = self.kept_behind.max(chosen.slot);
         }
@@ -390,17 +393,19 @@ mod tests {
     fn the_memory_of_what_was_sent_takes_the_next_records() {
         let begin = Position::default();
         let mut stretch = Stretch::new(OF, None, Some(begin), Slot(1), 1);
-        let sent = add(&mut stretch, begin, &[1; 10_000], true).unwrap();
+        let mut rooms = Rooms::new(1 << 20);
+        let sent = add(&mut stretch, begin, &[1; 200_000], true).unwrap();
         let waiting = add(&mut stretch, sent, b"2", true).unwrap();
+        let memory = stretch.records.as_ptr();
         stretch.choose(Slot(1), 0);
-        stretch.pass();
-        let spare_bytes = stretch.spare_bytes();
-        assert!(spare_bytes >= 10_000 && stretch.record_bytes() < 200, "{spare_bytes}");
-        add(&mut stretch, waiting, &[3; 5_000], true).unwrap();
-        assert!(stretch.spare_bytes() <= spare_bytes - 5_000, "nothing was added");
-        stretch.shrink();
+        stretch.pass(&mut rooms);
+        assert!(stretch.records.capacity() < 200, "a partition that rests keeps nothing");
+        let (record, _) = read_record(&stretch.records).unwrap();
+        let next = RecordView { header: record.header, checksum: 0, payload: &[3; 100_000] };
+        stretch.make_room(&next, &mut rooms);
+        add(&mut stretch, waiting, next.payload, true).unwrap();
         stretch.choose(Slot(3), 0);
-        assert_eq!((slots(stretch.behind(sent)), stretch.spare_bytes()), (vec![2, 3], 0));
+        assert_eq!((slots(stretch.behind(sent)), stretch.records.as_ptr()), (vec![2, 3], memory));
     }
 
     #[test]
@@ -416,7 +421,7 @@ mod tests {
         assert_eq!((stretch.behind(at[0]), stretch.behind(at[1])), (Behind::InLog, Behind::InLog));
         assert_eq!(slots(stretch.behind(at[2])), [3], "the last one is not chosen");
         assert_eq!(stretch.frame(), Some(1));
-        stretch.pass();
+        stretch.pass(&mut Rooms::new(0));
         assert_eq!((stretch.frame(), stretch.has_entries()), (Some(4), false));
         stretch.choose(Slot(4), 0);
         assert_eq!(slots(stretch.behind(at[3])), [4]);
