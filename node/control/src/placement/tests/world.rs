@@ -1,0 +1,247 @@
+//! A cluster that does what its plans say. Every step is carried out at once, and what must always hold is checked after
+//! each.
+
+use crate::placement::*;
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{MemberId, MemberKind, NodeId, NodeLife, Place, Seat, TableId};
+use evenkeel_wire::message::{ClusterMap, MapNode, NodeAddress};
+use std::collections::BTreeSet;
+
+/// Bytes that each shard has for copies.
+pub(super) const SPACE: u64 = 1 << 40;
+/// Plans after which a cluster must have come to rest.
+const PLANS_MAX: usize = 2000;
+
+pub(super) const UP: NodeLife = NodeLife::Up;
+pub(super) const DOWN: NodeLife = NodeLife::Down;
+
+/// The cluster. The nodes have the ids 1, 2, 3 and so on.
+pub(super) struct World {
+    pub(super) view: View,
+    pub(super) limits: PlacementLimits,
+    /// The greatest number of a member so far.
+    members: u32,
+}
+
+impl World {
+    /// One node for each of these zones, all up for long.
+    pub(super) fn new(zones: &[&str]) -> World {
+        let view = View { now_ms: 1 << 40, ..View::default() };
+        let mut world = World { view, limits: PlacementLimits::default(), members: 3 };
+        for zone in zones {
+            world.join(zone);
+        }
+        world.view.nodes.iter_mut().for_each(|node| node.since_ms = 0);
+        world
+    }
+
+    /// A new node comes up.
+    pub(super) fn join(&mut self, zone: &str) -> u32 {
+        let id = self.view.nodes.len() as u32 + 1;
+        self.view.nodes.push(NodeView {
+            id: NodeId(id),
+            zone: zone.to_owned(),
+            shards: vec![ShardLoad::default(); 1],
+            life: UP,
+            since_ms: self.view.now_ms,
+        });
+        id
+    }
+
+    /// Each node has so many shards.
+    pub(super) fn set_shards(&mut self, count: usize) {
+        self.view.nodes.iter_mut().for_each(|node| node.shards = vec![ShardLoad::default(); count]);
+    }
+
+    /// Makes so many partitions of the same size.
+    pub(super) fn found(&mut self, count: usize, bytes: u64) {
+        let group = |row: PartitionRow| GroupView {
+            id: row.id,
+            bytes,
+            seats: row.replicas,
+            leader: Some(MemberId(1)),
+            traffic: 100,
+            ..GroupView::default()
+        };
+        let rows = place(&self.view.nodes, TableId(1), 1, count);
+        self.view.groups.extend(rows.into_iter().map(group));
+    }
+
+    pub(super) fn life(&self, id: u32) -> NodeLife {
+        self.view.nodes[id as usize - 1].life
+    }
+
+    pub(super) fn turn(&mut self, id: u32, life: NodeLife) {
+        let node = &mut self.view.nodes[id as usize - 1];
+        (node.life, node.since_ms) = (life, self.view.now_ms);
+    }
+
+    pub(super) fn pass(&mut self, ms: u64) {
+        self.view.now_ms += ms;
+    }
+
+    /// Log replicas take the seats of members whose nodes are down.
+    pub(super) fn stand_ins(&mut self) {
+        self.elect();
+        let node = |node: &NodeView| {
+            let (zone, host) = (node.zone.clone(), String::new());
+            let address = NodeAddress { id: node.id, zone, host, port_base: 7000, shards: 1 };
+            MapNode { address, store: 1, life: node.life }
+        };
+        let nodes = self.view.nodes.iter().map(node).collect();
+        let map = ClusterMap { version: 1, nodes, catalogue: Vec::new() };
+        for group in self.view.groups.iter_mut().filter(|group| group.leader.is_some()) {
+            for at in 0..group.seats.len() {
+                let lost = group.seats[at];
+                if self.view.nodes[lost.place.node.0 as usize - 1].life != DOWN {
+                    continue;
+                }
+                let Some(place) = stand_in(&map, group.id, lost, &group.seats) else { continue };
+                self.members += 1;
+                group.seats[at] = Seat { member: MemberId(self.members), kind: MemberKind::Log, place };
+                if lost.kind == MemberKind::Storage {
+                    group.former = Some(lost.place);
+                }
+            }
+        }
+    }
+
+    /// A node is back, and so are its copies for which log replicas stand in.
+    pub(super) fn take_back(&mut self, id: u32) {
+        for group in &mut self.view.groups {
+            let Some(former) = group.former.filter(|former| former.node == NodeId(id)) else { continue };
+            for seat in group.seats.iter_mut().filter(|seat| seat.kind == MemberKind::Log) {
+                self.members += 1;
+                let member = MemberId(self.members);
+                *seat = Seat { member, kind: MemberKind::Storage, place: former };
+            }
+            group.former = None;
+        }
+    }
+
+    /// Groups whose leaders are away choose others, if most of their members are there.
+    fn elect(&mut self) {
+        let View { nodes, groups, .. } = &mut self.view;
+        for group in groups {
+            let works = |seat: &&Seat| {
+                !matches!(nodes[seat.place.node.0 as usize - 1].life, NodeLife::Down | NodeLife::Gone)
+            };
+            let present: Vec<Seat> = group.seats.iter().filter(works).copied().collect();
+            let has_majority = present.len() * 2 > group.seats.len();
+            let leader = present.iter().find(|seat| Some(seat.member) == group.leader);
+            let other = present.iter().find(|seat| seat.kind == MemberKind::Storage);
+            group.leader = leader.or(other).filter(|_| has_majority).map(|seat| seat.member);
+        }
+    }
+
+    /// Every shard says what it holds.
+    fn report(&mut self) {
+        let View { nodes, groups, .. } = &mut self.view;
+        for node in nodes.iter_mut() {
+            node.shards.fill(ShardLoad { free_bytes: SPACE, ..ShardLoad::default() });
+        }
+        for group in groups {
+            for seat in &group.seats {
+                let load = &mut nodes[seat.place.node.0 as usize - 1].shards[usize::from(seat.place.shard.0)];
+                load.leaders += u32::from(group.leader == Some(seat.member));
+                if seat.kind == MemberKind::Storage {
+                    load.partitions += 1;
+                    load.used_bytes += group.bytes;
+                    load.free_bytes = load.free_bytes.checked_sub(group.bytes).expect("no shard is overfull");
+                }
+            }
+        }
+    }
+
+    /// The next plan.
+    pub(super) fn plan(&mut self) -> Plan {
+        self.elect();
+        self.report();
+        let plan = plan(&self.view, &self.limits);
+        let groups: BTreeSet<PartitionId> = plan.steps.iter().map(Step::partition).collect();
+        assert_eq!(groups.len(), plan.steps.len(), "one step for a group");
+        let most = self.limits.repairs_at_once.max(self.limits.moves_at_once) as usize;
+        for node in &self.view.nodes {
+            let places = plan.steps.iter().flat_map(Step::copies_to);
+            assert!(places.filter(|place| place.node == node.id).count() <= most);
+        }
+        plan
+    }
+
+    pub(super) fn carry_out(&mut self, step: &Step) {
+        let (nodes, groups) = (&self.view.nodes, &mut self.view.groups);
+        let node = |place: &Place| &nodes[place.node.0 as usize - 1];
+        assert!(step.copies_to().iter().all(|place| node(place).life == UP), "{step:?}");
+        let group = groups.iter_mut().find(|group| group.id == step.partition()).unwrap();
+        self.members += 2;
+        match *step {
+            Step::Replace { lost, to, kind, .. } => {
+                assert_ne!(group.leader, Some(lost), "a leader is not replaced");
+                let seat = group.seats.iter_mut().find(|seat| seat.member == lost).unwrap();
+                if seat.kind == MemberKind::Log {
+                    group.former = None;
+                }
+                *seat = Seat { member: MemberId(self.members), kind, place: to };
+            }
+            Step::Grow { to: [one, other], .. } => {
+                let seat = |number, place| {
+                    let member = MemberId(number);
+                    Seat { member, kind: MemberKind::Storage, place }
+                };
+                group.seats.extend([seat(self.members - 1, one), seat(self.members, other)]);
+            }
+            Step::Lead { member, .. } => {
+                let heir = group.seats.iter().find(|seat| seat.member == member).unwrap();
+                assert!(heir.kind == MemberKind::Storage && node(&heir.place).life == UP);
+                group.leader = Some(member);
+            }
+        }
+        let zones: BTreeSet<&str> = group.seats.iter().map(|seat| node(&seat.place).zone.as_str()).collect();
+        assert_eq!(zones.len(), group.seats.len(), "two members in a zone after {step:?}");
+    }
+
+    /// Carries out plans until there is nothing to do; yields all steps.
+    pub(super) fn settle(&mut self) -> Vec<Step> {
+        let mut done = Vec::new();
+        for _ in 0..PLANS_MAX {
+            let steps = self.plan().steps;
+            if steps.is_empty() {
+                return done;
+            }
+            steps.iter().for_each(|step| self.carry_out(step));
+            done.extend(steps);
+        }
+        panic!("plans go on for ever; the last steps: {:?}", &done[done.len() - 10..]);
+    }
+
+    /// The copies of all groups.
+    pub(super) fn copies(&self) -> BTreeSet<(PartitionId, Place)> {
+        let copies = |group: &GroupView| {
+            let copies = group.seats.iter().filter(|seat| seat.kind == MemberKind::Storage);
+            copies.map(|seat| (group.id, seat.place)).collect::<Vec<_>>()
+        };
+        self.view.groups.iter().flat_map(copies).collect()
+    }
+
+    pub(super) fn copies_on(&self, id: u32) -> usize {
+        self.copies().iter().filter(|(_, place)| place.node == NodeId(id)).count()
+    }
+
+    pub(super) fn leads_on(&self, id: u32) -> usize {
+        let leads = |group: &&GroupView| {
+            let leader = group.seats.iter().find(|seat| Some(seat.member) == group.leader);
+            leader.is_some_and(|seat| seat.place.node == NodeId(id))
+        };
+        self.view.groups.iter().filter(leads).count()
+    }
+
+    /// Every group has a leader, and three copies on nodes that are up.
+    pub(super) fn assert_whole(&self) {
+        for group in &self.view.groups {
+            let is_good =
+                |seat: &Seat| seat.kind == MemberKind::Storage && self.life(seat.place.node.0) == UP;
+            assert!(group.seats.len() == 3 && group.seats.iter().all(is_good), "{group:?}");
+            assert!(group.leader.is_some());
+        }
+    }
+}
