@@ -1,5 +1,6 @@
 //! This program beside an earlier one: each runs a cluster all the time, and they are measured in turn. So a machine whose
-//! speed drifts affects both alike, and each pair gives a ratio of its own.
+//! speed drifts affects both alike, and each pair gives a ratio of its own. Shared machines drift within a second, so a
+//! pair is made of many short turns.
 
 use crate::error::BenchError;
 use crate::http;
@@ -9,7 +10,6 @@ use crate::native::{self, Access};
 use crate::program::Cluster;
 use crate::quick::temporary_directory;
 use crate::report::median;
-use crate::tally::Measured;
 use evenkeel_client::ClientConfig;
 use std::path::Path;
 use std::sync::Arc;
@@ -22,12 +22,13 @@ pub const PAIRS: usize = 15;
 /// So many ratios are left out at either end. With a certainty of 96 % the true median lies between the others: the
 /// chance that at most three of 15 lie on one side of it is that of at most three heads in 15 throws.
 const LEFT_OUT: usize = 3;
-const LASTS: Duration = Duration::from_secs(3);
+/// The turns that each side has in a pair, and how long one lasts.
+const TURNS: usize = 20;
+const TURN: Duration = Duration::from_millis(150);
 
 /// A cluster with all items.
-pub struct Side {
-    /// The cluster.
-    pub cluster: Cluster,
+struct Side {
+    cluster: Cluster,
     config: ClientConfig,
     versions: Arc<Versions>,
 }
@@ -38,6 +39,15 @@ pub struct Sides {
     now: Side,
     /// Deleted when the clusters have ended.
     _directory: TempDir,
+}
+
+/// What a side has done in a pair.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Done {
+    successes: u64,
+    seconds: f64,
+    /// Also in the turns of the other side, or work that is put off would be free.
+    processor_time: Duration,
 }
 
 /// A figure of both, as medians, and its ratio.
@@ -64,17 +74,28 @@ impl Side {
         Ok(Side { cluster, config, versions })
     }
 
-    /// Measures one operation over HTTP with so many connections, each with one request at a time.
-    ///
-    /// # Errors
-    /// If the cluster cannot be reached, or an answer is wrong.
-    pub fn measure(&self, access: Access, connections: u32) -> Result<Measured, BenchError> {
-        let (address, lasting) = (self.cluster.address, Lasting::Time(LASTS));
+    /// Asks over HTTP for one turn, with so many connections, each with one request at a time.
+    fn take_turn(&self, access: Access, connections: u32, done: &mut Done) -> Result<(), BenchError> {
+        let (address, lasting) = (self.cluster.address, Lasting::Time(TURN));
         let measured = http::measure(address, access, connections, lasting, &self.versions)?;
-        match measured.faults().into_iter().next() {
-            Some(reason) => Err(BenchError::Phase { phase: PHASE, reason }),
-            None => Ok(measured),
+        if let Some(reason) = measured.faults().into_iter().next() {
+            return Err(BenchError::Phase { phase: PHASE, reason });
         }
+        done.successes += measured.successes;
+        done.seconds += measured.successes as f64 / measured.per_second;
+        Ok(())
+    }
+}
+
+impl Done {
+    /// Requests a second, in its own turns.
+    pub fn per_second(self) -> f64 {
+        self.successes as f64 / self.seconds
+    }
+
+    /// The processor time that nodes and router have taken for a request, in microseconds.
+    pub fn cost_us(self) -> f64 {
+        self.processor_time.as_secs_f64() * 1e6 / self.successes as f64
     }
 }
 
@@ -107,23 +128,37 @@ impl Sides {
         native::add_index(&self.now.config)
     }
 
-    /// Takes a figure of both in turn.
+    /// Gives both the same load in turn, and compares a figure of what they have done.
     ///
     /// # Errors
-    /// The first one of the figure.
-    pub fn compare(&self, figure: impl Fn(&Side) -> Result<f64, BenchError>) -> Result<Compared, BenchError> {
+    /// If a cluster cannot be reached, or an answer is wrong.
+    pub fn compare(
+        &self,
+        access: Access,
+        connections: u32,
+        figure: fn(Done) -> f64,
+    ) -> Result<Compared, BenchError> {
         let mut figures = Vec::new();
-        for pair in 0..PAIRS {
-            // In every other pair the new one is first.
-            figures.push(match pair % 2 {
-                0 => (figure(&self.before)?, figure(&self.now)?),
-                _ => {
-                    let now = figure(&self.now)?;
-                    (figure(&self.before)?, now)
-                }
-            });
+        for _ in 0..PAIRS {
+            figures.push(self.pair(access, connections)?.map(figure).into());
         }
         Ok(Compared::of(&figures))
+    }
+
+    /// What the earlier program and this one do in one pair.
+    fn pair(&self, access: Access, connections: u32) -> Result<[Done; 2], BenchError> {
+        let (sides, mut done) = ([&self.before, &self.now], [Done::default(); 2]);
+        let taken = [self.before.cluster.processor_time()?, self.now.cluster.processor_time()?];
+        for turn in 0..TURNS {
+            // Each side is the first one in every other turn.
+            for side in [turn % 2, (turn + 1) % 2] {
+                sides[side].take_turn(access, connections, &mut done[side])?;
+            }
+        }
+        for (side, taken) in taken.into_iter().enumerate() {
+            done[side].processor_time = sides[side].cluster.processor_time()?.saturating_sub(taken);
+        }
+        Ok(done)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use crate::error::BenchError;
 use crate::native::Access;
-use crate::pairs::{Compared, Sides};
+use crate::pairs::{Compared, Done, Sides};
 use crate::report::Aim;
 use std::path::Path;
 
@@ -17,7 +17,7 @@ const LEFT_MIN: f64 = 0.90;
 /// See [`BenchError`].
 pub fn measure(against: &Path, data: Option<&Path>) -> Result<Compared, BenchError> {
     let sides = Sides::start(against, data, &[], &[])?;
-    sides.compare(|side| Ok(side.measure(Access::Get, CONNECTIONS)?.per_second))
+    sides.compare(Access::Get, CONNECTIONS, Done::per_second)
 }
 
 /// What is aimed at.

@@ -3,7 +3,7 @@
 
 use crate::error::BenchError;
 use crate::native::Access;
-use crate::pairs::{Compared, Side, Sides};
+use crate::pairs::{Compared, Done, Sides};
 use crate::report::Aim;
 use std::path::Path;
 
@@ -31,21 +31,13 @@ pub fn run(against: &Path, data: Option<&Path>, has_index: bool) -> Result<(), B
     }
     let mut faults = Vec::new();
     for &(name, access) in operations {
-        let aim = judge(name, sides.compare(|side| cost_us(side, access))?, price_max);
+        let aim = judge(name, sides.compare(access, CONNECTIONS, Done::cost_us)?, price_max);
         println!("{aim}");
         if !aim.met {
             faults.push(aim.to_string());
         }
     }
     if faults.is_empty() { Ok(()) } else { Err(BenchError::Check { faults }) }
-}
-
-/// The processor time of one request, in microseconds.
-fn cost_us(side: &Side, access: Access) -> Result<f64, BenchError> {
-    let before = side.cluster.processor_time()?;
-    let successes = side.measure(access, CONNECTIONS)?.successes;
-    let spent = side.cluster.processor_time()?.saturating_sub(before);
-    Ok(spent.as_secs_f64() * 1e6 / successes as f64)
 }
 
 fn judge(name: &str, cost: Compared, price_max: f64) -> Aim {
