@@ -63,6 +63,8 @@ struct Plan {
     items: u32,
     /// Operations a second, if that is not to be found out.
     per_second: Option<f64>,
+    /// How long clients go on before anything counts, while merges make up for the fill and the load at its most.
+    settling: Duration,
     /// How long clients are looked at before a node is lost.
     before: Duration,
     /// How long the cluster may take to have three copies of everything.
@@ -127,9 +129,9 @@ pub fn run(arguments: &HealArguments) -> Result<(), BenchError> {
 
 impl Plan {
     fn new(arguments: &HealArguments) -> Result<Plan, BenchError> {
-        let (partitions, gigabytes, before, patience) = match arguments.quick {
-            true => (QUICK_PARTITIONS, QUICK_GIGABYTES, 5, 60),
-            false => (arguments.partitions, arguments.gigabytes, 30, 600),
+        let (partitions, gigabytes, settling, before, patience) = match arguments.quick {
+            true => (QUICK_PARTITIONS, QUICK_GIGABYTES, 1, 5, 60),
+            false => (arguments.partitions, arguments.gigabytes, 20, 30, 600),
         };
         let refuse = |flag, reason| Err(BenchError::Argument { flag, reason });
         if partitions == 0 {
@@ -150,6 +152,7 @@ impl Plan {
             partitions,
             items: (gigabytes / item_gigabytes).round() as u32,
             per_second: arguments.rate,
+            settling: Duration::from_secs(settling),
             before: Duration::from_secs(before),
             patience: Duration::from_secs(patience),
         })
@@ -172,12 +175,15 @@ fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
         Ok::<_, BenchError>(Run { cluster, plan, began, ends, looks })
     };
     // Two copies are enough for a put, so third ones may have fallen behind. While they catch up, the cluster can do less.
-    let whole = runtime.block_on(watched(Instant::now())?.until_whole())?;
+    let mut filled = watched(Instant::now())?;
+    let whole = runtime.block_on(filled.until_whole())?;
     println!("all copies are up to date {:.0} s later", whole.as_secs_f64());
+    // Looks go on meanwhile, as they will later: what they take of the machine is not there for clients.
     let per_second = match plan.per_second {
         Some(per_second) => per_second,
         None => runtime.block_on(traffic.saturate())? * SHARE_OF_MOST,
     };
+    drop(filled);
     println!("{per_second:.0} operations a second from now on");
     let began = Instant::now();
     let recording = Rc::new(RefCell::new(Recording::new(began, Traffic::KINDS, TURN)));
@@ -224,7 +230,9 @@ impl Run<'_> {
 
     /// Yields from when on everything was as it should be, and the losses that followed.
     async fn lose_nodes(&mut self) -> Result<(Duration, Vec<Loss>), BenchError> {
-        let whole = self.until_whole().await?;
+        self.until_whole().await?;
+        self.look_on(self.plan.settling).await?;
+        let whole = self.began.elapsed();
         self.look_on(self.plan.before).await?;
         let mut losses = Vec::new();
         for node in LOST {

@@ -306,8 +306,8 @@ mod tests {
     }
 
     fn plan() -> Plan {
-        let (before, patience) = (SECOND, SECOND);
-        Plan { partitions: 6, items: 600, per_second: None, before, patience }
+        let [settling, before, patience] = [SECOND; 3];
+        Plan { partitions: 6, items: 600, per_second: None, settling, before, patience }
     }
 
     #[test]
