@@ -2,6 +2,9 @@
 //!
 //! A flood takes processor time from whoever shares the machine with its senders, and here all do. So it is sent in turn
 //! to the cluster and to a port that refuses everything, and what the other tenant sees is compared.
+//!
+//! The writes that the flooded table is entitled to take processors and disks too, and no admission can change that. To
+//! tell their part from that of the flood, there are turns in which only they go to the cluster.
 
 use super::answers::Answers;
 use super::clients::{Access, Clients, Order, Pace};
@@ -20,14 +23,23 @@ const PHASE: &str = "tenants";
 const FLOODED: &str = "flooded";
 const UNITS: u64 = 300;
 const FLOOD: f64 = 10.0 * UNITS as f64;
+/// The clients who send it.
+const FLOODERS: f64 = 64.0;
 /// The table of the other one, and how many reads a second it has.
 const CALM: &str = "calm";
 const READS: f64 = 500.0;
 const KEYS: u32 = 1_000;
 /// How much longer the slowest hundredth of the reads may take.
 const RATIO_MAX: f64 = 1.2;
-/// Where floods go, in the order of the figures.
-const PLACES: [&str; 2] = ["the flood goes to the cluster", "it is refused elsewhere"];
+/// Where floods go, in the order of the figures, and how many writes a second the cluster gets then.
+const PLACES: [(&str, f64); 3] = [
+    ("the flood goes to the cluster", FLOOD),
+    ("it is refused elsewhere", 0.0),
+    ("only its limit goes to the cluster", UNITS as f64),
+];
+
+/// The times that count, for each place.
+type Periods = [Vec<Range<Duration>>; PLACES.len()];
 
 /// Plays it.
 ///
@@ -53,20 +65,26 @@ pub(super) async fn play(stage: &Stage) -> Result<Shown, BenchError> {
     )?;
     // What the flooded table has saved meanwhile is spent before anything counts.
     let (turns, before, lasts) = stage.either((5, 6, 10), (3, 4, 4));
-    let mut periods = [Vec::new(), Vec::new()];
+    let flood = |routers, per_second: f64| {
+        let (table, access, pace) = (FLOODED, Access::Write, Pace::PerSecond(per_second));
+        let clients = (FLOODERS * per_second / FLOOD).round() as u32;
+        Clients::start(Order { routers, table, access, keys: keys.clone(), pace, clients }, began)
+    };
+    let mut periods = Periods::default();
     for turn in 0..turns {
-        // Each place is the first one in every other turn.
-        for place in [turn % 2, (turn + 1) % 2] {
-            let routers = if place == 0 { stage.routers.clone() } else { vec![elsewhere.address()] };
-            let (table, access, pace) = (FLOODED, Access::Write, Pace::PerSecond(FLOOD));
-            let flood = Order { routers, table, access, keys: keys.clone(), pace, clients: 64 };
-            let flood = Clients::start(flood, began)?;
+        // Each place is the first one in its turn.
+        for place in (turn..turn + PLACES.len()).map(|place| place % PLACES.len()) {
+            let (name, to_cluster) = PLACES[place];
+            let parts =
+                [(stage.routers.clone(), to_cluster), (vec![elsewhere.address()], FLOOD - to_cluster)];
+            let floods = parts.map(|(routers, per_second)| flood(routers, per_second));
+            let floods: Vec<Clients> = floods.into_iter().collect::<Result<_, _>>()?;
             sleep(Duration::from_secs(before)).await;
             let from = began.elapsed();
             sleep(Duration::from_secs(lasts)).await;
             periods[place].push(from..began.elapsed());
-            if flood.end().throttled() == 0 {
-                let reason = format!("nothing of the flood was refused while {}", PLACES[place]);
+            if floods.into_iter().map(|flood| flood.end().throttled()).sum::<u64>() == 0 {
+                let reason = format!("nothing of the flood was refused while {name}");
                 return Err(BenchError::Phase { phase: PHASE, reason });
             }
         }
@@ -74,23 +92,24 @@ pub(super) async fn play(stage: &Stage) -> Result<Shown, BenchError> {
     judge(&reads.end(), &periods)
 }
 
-fn judge(reads: &Answers, periods: &[Vec<Range<Duration>>; 2]) -> Result<Shown, BenchError> {
+fn judge(reads: &Answers, periods: &Periods) -> Result<Shown, BenchError> {
     let series = |place: usize| {
         let turn = |period: &Range<Duration>| Some((period.end.as_secs_f64(), reads.p99_ms(period)?));
-        Series { name: PLACES[place].to_owned(), points: periods[place].iter().filter_map(turn).collect() }
+        Series { name: PLACES[place].0.to_owned(), points: periods[place].iter().filter_map(turn).collect() }
     };
-    let series = vec![series(0), series(1)];
+    let series: Vec<Series> = (0..PLACES.len()).map(series).collect();
     let p99_ms = |place: usize| {
         let figures = series[place].points.iter().map(|(_, p99_ms)| *p99_ms).collect();
-        let none = || format!("no read was answered while {}{}", PLACES[place], reads.failures());
+        let none = || format!("no read was answered while {}{}", PLACES[place].0, reads.failures());
         median(figures).ok_or_else(|| BenchError::Phase { phase: PHASE, reason: none() })
     };
-    let (flooded, elsewhere) = (p99_ms(0)?, p99_ms(1)?);
+    let (flooded, elsewhere, entitled) = (p99_ms(0)?, p99_ms(1)?, p99_ms(2)?);
     let ratio = flooded / elsewhere;
     Ok(Shown {
         found: format!(
-            "while a tenant sends ten times its limit, 99 % of another's reads take at most {flooded:.2} ms, and \
-             {elsewhere:.2} ms if that is refused elsewhere: {ratio:.2} times{}",
+            "while a tenant sends ten times its limit, 99 % of another's reads take at most {flooded:.2} ms; \
+             {entitled:.2} ms if only its limit goes to the cluster; {elsewhere:.2} ms if all is refused elsewhere, \
+             which makes {ratio:.2} times{}",
             reads.failures()
         ),
         bound: format!("{RATIO_MAX} times"),
@@ -115,12 +134,14 @@ mod tests {
         let reads = steady(0, 60_000, 1_000);
         let turn = |second| Duration::from_secs(second)..Duration::from_secs(second + 1);
         let judged = |flooded: [u64; 3], elsewhere: [u64; 3]| {
-            judge(&reads, &[flooded.map(turn).to_vec(), elsewhere.map(turn).to_vec()]).unwrap()
+            judge(&reads, &[flooded, elsewhere, [14, 15, 16]].map(|seconds| seconds.map(turn).to_vec()))
+                .unwrap()
         };
         let slower = judged([20, 22, 50], [9, 10, 11]);
         assert!(!slower.is_kept && slower.found.ends_with("2.09 times"), "{}", slower.found);
+        assert!(slower.found.contains("15.99 ms if only its limit"), "{}", slower.found);
         assert!(judged([1, 11, 50], [9, 10, 59]).is_kept);
-        let none = judge(&reads, &[vec![turn(1)], Vec::new()]).err().unwrap().to_string();
+        let none = judge(&reads, &[vec![turn(1)], Vec::new(), vec![turn(2)]]).err().unwrap().to_string();
         assert!(none.contains("no read was answered while it is refused elsewhere"), "{none}");
     }
 }
