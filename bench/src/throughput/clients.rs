@@ -16,7 +16,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
@@ -75,13 +75,14 @@ pub struct Clients {
     thread: JoinHandle<Answers>,
 }
 
-/// What clients are told while they work.
+/// What clients are told while they work, and what they tell.
 struct Told(Arc<Words>);
 
 struct Words {
     is_over: AtomicBool,
     /// The only router that is asked, or [`ALL`].
     router: AtomicUsize,
+    done: AtomicU64,
 }
 
 impl Drop for Told {
@@ -97,7 +98,8 @@ impl Clients {
     /// If the system has no thread for them.
     pub fn start(order: Order, began: Instant) -> Result<Clients, BenchError> {
         let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
-        let words = Arc::new(Words { is_over: AtomicBool::new(false), router: AtomicUsize::new(ALL) });
+        let (is_over, done) = Default::default();
+        let words = Arc::new(Words { is_over, router: AtomicUsize::new(ALL), done });
         let heard = Arc::clone(&words);
         let run = move || runtime.block_on(LocalSet::new().run_until(work(order, heard, began)));
         let thread = thread::Builder::new().name("bench-clients".to_owned()).spawn(run);
@@ -107,6 +109,11 @@ impl Clients {
     /// Has all of them ask one router from now on.
     pub fn ask_only(&self, router: usize) {
         self.told.0.router.store(router, Ordering::Relaxed);
+    }
+
+    /// How many requests were carried out so far.
+    pub fn done(&self) -> u64 {
+        self.told.0.done.load(Ordering::Relaxed)
     }
 
     /// Waits for the answers that are still to come; yields all. Each client has sent something.
@@ -191,6 +198,7 @@ impl Client {
             if self.ask().await {
                 let (at, took) = (began.elapsed(), since.elapsed());
                 self.answers.borrow_mut().add(Success { at, took });
+                self.words.done.fetch_add(1, Ordering::Relaxed);
             } else if interval.is_none() {
                 sleep(REFUSED_PAUSE).await;
             }

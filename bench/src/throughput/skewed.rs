@@ -19,8 +19,10 @@ const UNITS: f64 = 1_000.0;
 const ASKED: f64 = 3_000.0;
 const KEYS: usize = 1_000;
 const CLIENTS: u32 = 64;
-/// How long it may take until the partition is split, and then until everybody has taken that up.
+/// How long it may take until the partition is split, then until the table has made up for what it could not use
+/// meanwhile, and then until everybody has taken that up.
 const SPLIT_WITHIN: Duration = Duration::from_secs(60);
+const SPENT_WITHIN: Duration = Duration::from_secs(120);
 const SETTLED_AFTER: Duration = Duration::from_secs(12);
 /// What a table may get, as a part of what it was promised.
 const BOUND: RangeInclusive<f64> = 0.97..=1.03;
@@ -49,6 +51,8 @@ pub(super) async fn play(stage: &Stage) -> Result<Shown, BenchError> {
     )?;
     let mut watch = Watch::start(&stage.client, TABLE, began).await?;
     watch.until(SPLIT_WITHIN, |watch| !watch.splits().is_empty()).await;
+    let promised = || BOUND.start() * UNITS * began.elapsed().as_secs_f64();
+    watch.until(SPENT_WITHIN, |_| clients.done() as f64 >= promised()).await;
     watch.look(SETTLED_AFTER).await;
     let mut parts: Vec<Part> = Vec::new();
     for (name, only) in [("both routers", None), ("the first one", Some(0)), ("the second one", Some(1))] {
