@@ -1,9 +1,6 @@
 //! Where tables and partitions are, as nodes tell it over QUIC.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod common;
-
-use common::{Asker, Cluster, free_port};
+use crate::common::{Asker, Cluster, find, free_port, refusal};
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::{NodeId, PartitionId, Place, ShardId, Slot, TableId};
 use evenkeel_node::NodeError;
@@ -19,11 +16,6 @@ use std::sync::atomic::AtomicBool;
 /// The only core of the only node.
 const CORE: Place = Place { node: NodeId(1), shard: ShardId(0) };
 
-fn refusal(answer: &Frame) -> Option<RefusalCode> {
-    let refusal = decode::<Refusal>(answer).ok()?;
-    RefusalCode::from_number(refusal.code.into())
-}
-
 fn state(answer: &Frame) -> MetadataState {
     decode::<MetadataState>(answer).unwrap().into()
 }
@@ -32,19 +24,6 @@ fn state(answer: &Frame) -> MetadataState {
 async fn knows(asker: &Asker, lane: &Lane, tables: u64) -> MetadataState {
     let known = |answer: &Frame| Some(state(answer)).filter(|state| state.is_whole && state.tables == tables);
     asker.until(lane, &AskMetadata {}, known).await
-}
-
-/// Where an item of a table is.
-async fn find(asker: &Asker, lane: &Lane, table: &str, is_sure: bool) -> Option<Whereabouts> {
-    let asked = vec![LookUp { table, sought: Sought::Owner, key: b"Hull" }];
-    let answer = asker.ask(lane, &LookUps { is_sure, asked }).await;
-    let looked_up = decode::<LookedUp>(&answer).unwrap();
-    let found = &looked_up.answers[0];
-    assert_eq!(
-        (found.table.is_some(), looked_up.nodes.len()),
-        (found.route.is_some(), looked_up.tables.len())
-    );
-    found.route.as_ref().map(Whereabouts::from)
 }
 
 #[test]

@@ -28,7 +28,7 @@ impl Bill<'_> {
 
 impl Caller {
     /// Whether nobody has taken units for its requests yet.
-    fn is_native(&self) -> bool {
+    pub(super) fn is_native(&self) -> bool {
         let natives = [Role::Client, Role::Admin, Role::Metadata];
         let is_known = natives.into_iter().any(|role| self.roles.contains(role));
         is_known && !self.roles.contains(Role::Router)

@@ -8,8 +8,12 @@ use evenkeel_quic::{
     Connection, ConnectionId, Endpoint, EndpointConfig, EndpointLimits, Handler, Lane, Role, SERVER_NAME,
     client_tls,
 };
-use evenkeel_wire::message::{Billing, CreateTable, Hello, Welcome};
-use evenkeel_wire::{Frame, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, decode, encode};
+use evenkeel_wire::message::{
+    Billing, CreateTable, Hello, LookUp, LookUps, LookedUp, Sought, Welcome, Whereabouts,
+};
+use evenkeel_wire::{
+    Frame, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, RefusalCode, decode, encode,
+};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -37,6 +41,25 @@ pub struct Cluster {
 /// A port that nobody uses at the moment.
 pub fn free_port() -> u16 {
     UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port()
+}
+
+/// Why a request was refused, if it was.
+pub fn refusal(answer: &Frame) -> Option<RefusalCode> {
+    let refusal = decode::<Refusal>(answer).ok()?;
+    RefusalCode::from_number(refusal.code.into())
+}
+
+/// Where an item of a table is.
+pub async fn find(asker: &Asker, lane: &Lane, table: &str, is_sure: bool) -> Option<Whereabouts> {
+    let asked = vec![LookUp { table, sought: Sought::Owner, key: b"Hull" }];
+    let answer = asker.ask(lane, &LookUps { is_sure, asked }).await;
+    let looked_up = decode::<LookedUp>(&answer).unwrap();
+    let found = &looked_up.answers[0];
+    assert_eq!(
+        (found.table.is_some(), looked_up.nodes.len()),
+        (found.route.is_some(), looked_up.tables.len())
+    );
+    found.route.as_ref().map(Whereabouts::from)
 }
 
 impl Cluster {
@@ -104,7 +127,16 @@ impl Cluster {
         &self,
         ask: impl FnOnce(Asker) -> Asking + Send + 'static,
     ) -> T {
-        let (certificate, key) = self.sign(&[Role::Client.name()]);
+        self.ask_as(Role::Client, ask)
+    }
+
+    /// Asks with a certificate of this role.
+    pub fn ask_as<T: Send + 'static, Asking: Future<Output = T> + 'static>(
+        &self,
+        role: Role,
+        ask: impl FnOnce(Asker) -> Asking + Send + 'static,
+    ) -> T {
+        let (certificate, key) = self.sign(&[role.name()]);
         let tls = client_tls(self.authority.as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap();
         let config = EndpointConfig {
             addr: (Ipv4Addr::LOCALHOST, 0).into(),

@@ -1,0 +1,59 @@
+//! What a partition lets in when it has taken all that it may.
+
+use crate::common::{Asker, Cluster, find, refusal};
+use evenkeel_model::{AttributeValue, Attributes, encode_item};
+use evenkeel_node::NodeHandle;
+use evenkeel_quic::{Role, SERVER_NAME};
+use evenkeel_wire::RefusalCode;
+use evenkeel_wire::message::{Attempt, Put, Terms, WriteToken};
+use std::sync::atomic::AtomicBool;
+
+const REFUSED: Option<RefusalCode> = Some(RefusalCode::KeyRangeThroughput);
+/// One such item costs what the partition may take in three seconds.
+const ITEM_BYTES: usize = 300 << 10;
+const TIMES: u64 = 5;
+
+fn start(cluster: &Cluster) -> NodeHandle {
+    let mut config = cluster.node("");
+    (config.admission.throttle, config.admission.partition_units) = (true, 100);
+    evenkeel_node::start(config, &AtomicBool::new(false)).unwrap()
+}
+
+/// The refusals of writes that may have arrived before, each sent just after a new one was refused.
+async fn repeat(asker: Asker, port: u16) -> Vec<Option<RefusalCode>> {
+    let (lane, _) = asker.open(port, SERVER_NAME).await;
+    asker.make_table(&lane, "ports").await;
+    let word = find(&asker, &lane, "ports", true).await.unwrap().word;
+    let item = encode_item(&Attributes::from_iter([("cargo", AttributeValue::B(vec![7; ITEM_BYTES]))]));
+    let put = |attempt| Put {
+        partition: word.partition,
+        generation: word.generation,
+        terms: Terms { attempt, ..Terms::default() },
+        key: b"Hull",
+        item: &item,
+    };
+    let mut refusals = Vec::new();
+    for sequence in 1..=TIMES {
+        asker.until(&lane, &put(Attempt::Unnamed), |answer| (refusal(answer) == REFUSED).then_some(())).await;
+        let again = put(Attempt::Again(WriteToken { session: 1, sequence, lowest: sequence }));
+        refusals.push(refusal(&asker.ask(&lane, &again).await));
+    }
+    refusals
+}
+
+#[test]
+fn a_write_that_a_router_repeats_is_not_throttled() {
+    let cluster = Cluster::new();
+    let (node, port) = (start(&cluster), cluster.port);
+    assert_eq!(cluster.ask_as(Role::Router, move |asker| repeat(asker, port)), [None; TIMES as usize]);
+    node.stop().unwrap();
+}
+
+#[test]
+fn a_native_client_gains_nothing_by_calling_its_writes_repeated() {
+    let cluster = Cluster::new();
+    let (node, port) = (start(&cluster), cluster.port);
+    let refusals = cluster.ask(move |asker| repeat(asker, port));
+    assert!(refusals.contains(&REFUSED), "{refusals:?}");
+    node.stop().unwrap();
+}
