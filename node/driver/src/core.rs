@@ -5,14 +5,16 @@
 //! freed when they have ended. If a start fails because of a system setting, the error names that setting.
 
 use crate::{
-    awake,
     disk::{DiskConfig, OpenError, UringDisk},
     findings::{self, Guards},
     limits::{EXECUTOR_MEMORY_BYTES, EXECUTOR_RING_ENTRIES, MEMLOCK_BYTES_MIN},
     machine,
+    mailbox::Mailbox,
     ring::Ring,
     runtime::GlommioRuntime,
     system::{self, Limits},
+    tasks::{self, Counted},
+    timer,
     udp::UdpSocket,
     wake::Alarm,
 };
@@ -32,16 +34,11 @@ use std::{
 /// of rings asynchronously, so some of it may still be in use a moment after they were closed.
 const MEMORY_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// glommio's preemption timer, set so that it never fires. It may fire after glommio has checked its rings
-/// but before it runs the ready tasks. glommio then takes a core with ready tasks for idle, and puts it to
-/// sleep until something else happens. This only needs a thread that loses its processor for a moment. The
-/// purpose of the timer is a check of rings and timers while tasks keep coming; [`Core::yield_now`] does
-/// that instead.
+/// glommio's preemption timer, set so that it hardly ever fires. If it fires between glommio's look at its rings and
+/// the first task, glommio takes a core with ready tasks for idle, and puts it to sleep. This only needs a thread that
+/// loses its processor for as long as the timer is set. The purpose of the timer is to let others run while tasks keep
+/// coming; [`Core::yield_now`] does that instead.
 const PREEMPT_NEVER: Duration = Duration::from_secs(24 * 3600);
-
-/// Interval at which an idle core wakes up without a reason. It limits the delay if the fault above is
-/// caused not by the timer but by another thread's wake-up at that moment.
-const HEARTBEAT: Duration = Duration::from_millis(100);
 
 /// The processors on which a core's thread may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,7 +154,7 @@ impl Core {
         self.ring.turn()
     }
 
-    /// Lets every other ready task run, and from time to time the executor's timers and background tasks. A
+    /// Lets every other ready task run, and from time to time timers and background tasks. A
     /// task that runs for long must call this, or the others never run.
     pub async fn yield_now(&self) {
         self.ring.yield_now().await;
@@ -165,7 +162,7 @@ impl Core {
 
     /// Resolves when `duration` has passed.
     pub async fn sleep(&self, duration: Duration) {
-        glommio::timer::sleep(duration).await;
+        timer::sleep(duration).await;
     }
 
     /// The time, by the clock that QUIC uses. Read it once a turn.
@@ -210,23 +207,10 @@ where
     Make: FnOnce(Core) -> Run + Send + 'static,
     Run: Future<Output = T> + 'static,
 {
-    run_core_beating(config, Some(HEARTBEAT), make)
-}
-
-/// Like [`run_core`], with a different heartbeat or none.
-pub(crate) fn run_core_beating<T, Make, Run>(
-    config: CoreConfig,
-    heartbeat: Option<Duration>,
-    make: Make,
-) -> Result<CoreHandle<T>, CoreError>
-where
-    T: Send + 'static,
-    Make: FnOnce(Core) -> Run + Send + 'static,
-    Run: Future<Output = T> + 'static,
-{
     let name = config.name.clone();
     let thread = thread::Builder::new().name(config.name.clone()).spawn(move || {
-        let (ring, executor) = start(&config)?;
+        let (ring, mailbox, executor) = start(&config)?;
+        tasks::begin(&mailbox);
         Ok(executor.run(async move {
             let core = Core {
                 ring: Rc::clone(&ring),
@@ -238,22 +222,14 @@ where
                 ),
                 origin_ns: system::boot_ns(),
             };
-            let reactor = glommio::spawn_local(Rc::clone(&ring).run());
             let least =
-                glommio::executor().create_task_queue(Shares::Static(1), Latency::NotImportant, "awake");
-            let watcher = glommio::spawn_local_into(awake::watch(Rc::clone(&ring)), least);
-            let watcher = watcher.expect("its task queue was just made");
-            let runtime = core.runtime();
-            let heartbeat = glommio::spawn_local(async move {
-                while let Some(period) = heartbeat {
-                    runtime.until_round(period).await;
-                }
-            });
-            let result = make(core).await;
-            heartbeat.cancel().await;
-            ring.stop();
-            watcher.await;
-            reactor.await;
+                glommio::executor().create_task_queue(Shares::Static(1), Latency::NotImportant, "idle");
+            let idle = glommio::spawn_local_into(Rc::clone(&ring).idle(), least);
+            let idle = idle.expect("its task queue was just made");
+            core.spawn(wake_for_others(mailbox, ring));
+            let result = Counted::new(make(core)).await.expect("tasks are ended only below");
+            tasks::end();
+            idle.await;
             result
         }))
     });
@@ -263,7 +239,16 @@ where
     }
 }
 
-fn start(config: &CoreConfig) -> Result<(Rc<Ring>, LocalExecutor), CoreError> {
+/// Wakes the tasks that other threads want woken.
+async fn wake_for_others(mailbox: Mailbox, ring: Rc<Ring>) {
+    loop {
+        for task in mailbox.take(&ring).await {
+            tasks::wake(mailbox.core(), task);
+        }
+    }
+}
+
+fn start(config: &CoreConfig) -> Result<(Rc<Ring>, Mailbox, LocalExecutor), CoreError> {
     system::forgo_huge_pages();
     let limits = system::limits();
     if limits.memlock_bytes < MEMLOCK_BYTES_MIN {
@@ -271,6 +256,7 @@ fn start(config: &CoreConfig) -> Result<(Rc<Ring>, LocalExecutor), CoreError> {
     }
     let refused = |source| CoreError::Ring { guards: machine::guards(), limits, source };
     let ring = with_retry(Ring::new, is_out_of_memory).map_err(refused)?;
+    let mailbox = Mailbox::new().map_err(refused)?;
     let placement = match config.placement {
         Placement::Unbound => glommio::Placement::Unbound,
         Placement::Fixed(cpu) => glommio::Placement::Fixed(cpu),
@@ -291,7 +277,7 @@ fn start(config: &CoreConfig) -> Result<(Rc<Ring>, LocalExecutor), CoreError> {
         }
         other => CoreError::Start { name: config.name.clone(), reason: other.to_string() },
     })?;
-    Ok((ring, executor))
+    Ok((ring, mailbox, executor))
 }
 
 fn is_out_of_memory(error: &io::Error) -> bool {

@@ -10,6 +10,7 @@
 use crate::{
     buffer::{BufferPool, RingBuffer},
     files, findings,
+    helper::Helper,
     limits::{ZERO_SLICE_BYTES, ZERO_SLICES_IN_FLIGHT},
     ring::{Ring, RingFile, WriteMode},
     runtime::GlommioRuntime,
@@ -99,6 +100,7 @@ struct Inner {
     pool: Rc<BufferPool>,
     slabs: Rc<Slabs>,
     background: GlommioRuntime,
+    helper: Helper,
     files: RefCell<HashMap<FileId, Rc<RingFile>>>,
     /// The last new file that somebody has waited for.
     hurried: Cell<Option<FileId>>,
@@ -116,7 +118,9 @@ impl UringDisk {
         config: DiskConfig,
     ) -> Result<UringDisk, OpenError> {
         let owned = directory.to_owned();
-        let opened = blocking(move || {
+        let helper =
+            Helper::start().map_err(|source| OpenError::Directory { directory: owned.clone(), source })?;
+        let opened = helper.call(move || {
             let lock = files::open_directory(&owned)?;
             let path = files::wal(&owned).join("self-test.tmp");
             match files::create_unnamed(&path, ZERO_SLICE_BYTES as u64) {
@@ -157,6 +161,7 @@ impl UringDisk {
             pool,
             slabs,
             background,
+            helper,
             files,
             hurried,
             append_mode,
@@ -196,14 +201,14 @@ impl Inner {
         // A starting node waits for its first file. Later files are created before they are needed, with
         // lower priority than requests, unless the log fills faster than that.
         let first = self.files.borrow().is_empty();
-        let created = blocking(move || files::create_temporary(&directory, file, bytes)).await?;
+        let created = self.helper.call(move || files::create_temporary(&directory, file, bytes)).await?;
         let created = self.ring.file(created);
         let is_awaited = || self.hurried.get() == Some(file);
         let in_flight_max = if first { ZERO_SLICES_IN_FLIGHT } else { 1 };
         self.fill_with_zeros(&created, 0..bytes, in_flight_max, is_awaited).await?;
         self.ring.sync(&created).await?;
         let directory = self.directory.clone();
-        blocking(move || files::publish(&directory, file)).await?;
+        self.helper.call(move || files::publish(&directory, file)).await?;
         self.files.borrow_mut().insert(file, created);
         Ok(())
     }
@@ -211,7 +216,7 @@ impl Inner {
     async fn extend(&self, file: FileId, bytes: Range<u64>) -> io::Result<()> {
         let open = self.file(file)?;
         let (directory, end) = (self.directory.clone(), bytes.end);
-        blocking(move || files::reserve(&directory, file, end)).await?;
+        self.helper.call(move || files::reserve(&directory, file, end)).await?;
         self.fill_with_zeros(&open, bytes, 1, || false).await?;
         // The file system needs the length to read the blocks back, so the sync includes it.
         self.ring.sync(&open).await
@@ -284,7 +289,7 @@ impl Disk for UringDisk {
 
     async fn files(&self) -> Result<Vec<(FileId, u64)>, DiskError> {
         let directory = self.inner.directory.clone();
-        let listed = blocking(move || files::list(&directory)).await;
+        let listed = self.inner.helper.call(move || files::list(&directory)).await;
         listed.map_err(|error| DiskError::new("list", None, 0, &error))
     }
 
@@ -378,9 +383,4 @@ impl Disk for UringDisk {
 fn check_whole_blocks(offset: u64, bytes: usize) {
     let whole = offset.is_multiple_of(BLOCK_BYTES as u64) && bytes.is_multiple_of(BLOCK_BYTES);
     assert!(whole, "{bytes} bytes at {offset} are not whole blocks");
-}
-
-/// Runs a blocking function on the executor's helper thread.
-async fn blocking<R: Send + 'static>(function: impl FnOnce() -> R + Send + 'static) -> R {
-    glommio::executor().spawn_blocking(function).await
 }

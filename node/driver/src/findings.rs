@@ -127,7 +127,7 @@ pub fn io_uring(refused: Option<&io::Error>, guards: Guards, limits: Limits) -> 
             "Allow io_uring_setup, io_uring_enter and io_uring_register in the seccomp profile of the container, or in \
              SystemCallFilter= of the systemd unit",
         ),
-        (Some(libc::ENOSYS), _) => found("").fatal(NO_NODE, "Use a kernel that is built with io_uring"),
+        (Some(libc::ENOSYS), _) => found("").fatal(NO_NODE, "Use Linux 6.1 or later, built with io_uring"),
         _ => found("").fatal(NO_NODE, "Look for the reason in the kernel's log (dmesg)"),
     }
 }

@@ -2,13 +2,12 @@
 //!
 //! Everything that a core needs from Linux goes through this crate. It is the only one with unsafe code,
 //! with `io-uring` and with glommio. One core is one thread ([`run_core`]). It has a glommio executor for
-//! its tasks and timers, and an io_uring ring of its own for everything else: log writes, reads, and the
+//! its tasks, and an io_uring ring of its own for all that they wait for: log writes, reads, and the
 //! readiness of its socket. The interface is safe even if it is misused: memory that the kernel may still
 //! touch belongs to the ring until the kernel has answered.
 //!
-//! From glommio only tasks, task queues, timers, the blocking helper thread and one buffered read (on the
-//! ring's eventfd) are used. No `DmaFile` is ever opened. So glommio's probe of block devices, which takes
-//! an empty file for a device that can be polled, never runs.
+//! From glommio only tasks, task queues with their shares, and the placement of threads are used. Its timers and
+//! its IO would never complete, because the core sleeps in its own ring.
 //!
 //! This crate knows nothing of what is stored or sent.
 
@@ -19,8 +18,10 @@ mod disk;
 mod durable;
 mod files;
 pub mod findings;
+mod helper;
 pub mod limits;
 mod machine;
+mod mailbox;
 mod memory;
 mod ring;
 mod runtime;
@@ -28,6 +29,7 @@ mod self_test;
 mod slabs;
 mod slots;
 mod system;
+mod tasks;
 mod timer;
 mod trial;
 mod udp;

@@ -1,20 +1,19 @@
 //! The core's own io_uring ring. It submits operations, takes their completions, and wakes the tasks that wait.
 //!
 //! These rules always hold:
-//! - an operation is submitted by the call that makes it, or with others at the end of a [`Ring::hold`]; its future
-//!   only waits;
+//! - an operation is submitted by the call that makes it, or with others, and at the latest when the core goes to sleep;
+//!   its future only waits;
 //! - memory and file of an operation stay in its slot until the kernel's last completion for it has been seen, even if
 //!   the future was dropped long before;
 //! - nothing is retried: results are passed on as the kernel gave them;
 //! - in steady state nothing is allocated per operation, except for reads into several buffers.
 //!
-//! Completions that arrive while the core sleeps trigger an eventfd. One task per core waits for it through glommio
-//! ([`Ring::run`]). What is read from files and written to them is in `operations.rs`; the ring does not know what it
-//! means.
+//! What is read from files and written to them is in `operations.rs`; the ring does not know what it means. When the core
+//! sleeps in the ring is in `waiting.rs`.
 #![expect(unsafe_code, reason = "io_uring's submission queue takes raw memory")]
 
 mod operations;
-mod yielding;
+mod waiting;
 
 pub use operations::{RingFile, WriteMode};
 
@@ -24,7 +23,6 @@ use crate::{
     limits::{RING_COMPLETIONS, RING_ENTRIES, RING_FILES_MAX},
     slots::Slots,
 };
-use glommio::io::BufferedFile;
 use io_uring::{IoUring, opcode, squeue, types};
 use operations::Owned;
 use std::{
@@ -32,11 +30,11 @@ use std::{
     fmt,
     future::Future,
     io, mem,
-    os::fd::{AsFd, AsRawFd, FromRawFd, IntoRawFd, OwnedFd},
+    os::fd::{AsFd, AsRawFd},
     pin::Pin,
     rc::Rc,
     task::{Context, Poll, Waker},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 const ENTER_GETEVENTS: u32 = 1;
@@ -62,13 +60,9 @@ pub struct Ring {
     woken: RefCell<Vec<Waker>>,
     free_files: RefCell<Vec<u32>>,
     /// Whether the kernel can leave out the completion of an operation that succeeds (Linux 5.17).
-    skips: bool,
+    skips: Cell<bool>,
     pool: RefCell<Option<Rc<BufferPool>>>,
-    event: OwnedFd,
-    stopped: Cell<bool>,
-    /// Tasks that wait until the executor has checked its rings.
-    paused: RefCell<Vec<Waker>>,
-    /// When the executor last did so.
+    /// When completions and timers were last looked at.
     looked: Cell<Instant>,
     reads: Rc<Reads>,
     /// Operations are gathered instead of submitted.
@@ -96,18 +90,14 @@ impl Ring {
     /// The kernel's answer; see [`crate::CoreError`] for its meaning.
     pub fn new() -> io::Result<Rc<Ring>> {
         let uring = build_uring()?;
-        // SAFETY: eventfd takes no pointers.
-        let event = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC) };
-        if event < 0 {
-            return Err(io::Error::last_os_error());
+        if !uring.params().is_feature_ext_arg() {
+            // Before Linux 5.11 a sleep in the ring cannot be given a time.
+            return Err(io::Error::from_raw_os_error(libc::ENOSYS));
         }
-        // SAFETY: the descriptor was just made and is owned by nobody else.
-        let event = unsafe { OwnedFd::from_raw_fd(event) };
-        uring.submitter().register_eventfd(event.as_raw_fd())?;
         // Without a table of files, operations name descriptors. That is only a little slower.
         let files =
             if uring.submitter().register_files_sparse(RING_FILES_MAX).is_ok() { RING_FILES_MAX } else { 0 };
-        let skips = uring.params().is_feature_skip_cqe_on_success();
+        let skips = Cell::new(uring.params().is_feature_skip_cqe_on_success());
         Ok(Rc::new(Ring {
             skips,
             uring: RefCell::new(uring),
@@ -115,9 +105,6 @@ impl Ring {
             woken: RefCell::new(Vec::with_capacity(RING_COMPLETIONS as usize)),
             free_files: RefCell::new((0..files).rev().collect()),
             pool: RefCell::new(None),
-            event,
-            stopped: Cell::new(false),
-            paused: RefCell::default(),
             looked: Cell::new(Instant::now()),
             reads: Rc::default(),
             is_held: Cell::new(false),
@@ -148,8 +135,12 @@ impl Ring {
 
     /// Resolves when `fd` is ready for one of `events` (of `poll(2)`), or in error.
     pub fn poll(self: &Rc<Self>, fd: &impl AsFd, events: i16) -> Submission {
-        let poll = opcode::PollAdd::new(types::Fd(fd.as_fd().as_raw_fd()), events as u32).build();
-        self.submit([poll], Owned::default())
+        self.submit([poll_entry(fd, events)], Owned::default())
+    }
+
+    /// The same without a system call of its own. The descriptor must stay open until the next [turn](Self::turn).
+    pub fn poll_later(self: &Rc<Self>, fd: &impl AsFd, events: i16) -> Submission {
+        self.submit_later(poll_entry(fd, events), Owned::default())
     }
 
     /// Gathers the operations that are made until the result is dropped. The kernel then tells the device of all of
@@ -167,6 +158,14 @@ impl Ring {
     /// Passes operations to the kernel at once, unless they are [held](Self::hold).
     fn submit<const N: usize>(self: &Rc<Self>, entries: [squeue::Entry; N], owned: Owned) -> Submission {
         self.submit_expecting(entries, owned, N as u8, [0; 2])
+    }
+
+    /// Leaves an operation to the next [turn](Self::turn), sleep or other operation.
+    fn submit_later(self: &Rc<Self>, entry: squeue::Entry, owned: Owned) -> Submission {
+        let was_held = self.is_held.replace(true);
+        let submission = self.submit([entry], owned);
+        self.is_held.set(was_held);
+        submission
     }
 
     /// Like `submit`, for operations of which some have no completion; `results` holds their results in advance.
@@ -275,49 +274,21 @@ impl Ring {
         any
     }
 
-    /// Delivers completions until [`stop`](Self::stop). Only one task of the core runs this.
-    pub async fn run(self: Rc<Self>) {
-        let Ok(event) = self.event.try_clone() else {
-            panic!("no file descriptor left for the core's ring; raise the nofile limit (ulimit -n)")
-        };
-        // SAFETY: the descriptor was just duplicated and ownership goes to the file.
-        let event = unsafe { BufferedFile::from_raw_fd(event.into_raw_fd()) };
-        while !self.has_stopped() {
-            let read = event.read_at(0, size_of::<u64>()).await;
-            assert!(read.is_ok(), "the core's eventfd cannot be read: {:?}", read.err());
-            self.looked.set(Instant::now());
-            self.turn();
-            for waker in self.paused.take() {
-                waker.wake();
-            }
+    /// Submits what waits, and sleeps until a completion arrives or `time` has passed; a signal may end it earlier.
+    fn sleep(&self, time: Duration) {
+        let time = types::Timespec::from(time);
+        let slept =
+            self.uring.borrow().submitter().submit_with_args(1, &types::SubmitArgs::new().timespec(&time));
+        if let Err(error) = slept {
+            let passes =
+                matches!(error.raw_os_error(), Some(libc::ETIME | libc::EINTR | libc::EAGAIN | libc::EBUSY));
+            assert!(passes, "io_uring refuses to work: {error}");
         }
-        // If the file were dropped unclosed at the end of the executor, its descriptor would leak.
-        drop(event.close().await);
-    }
-
-    /// Ends [`run`](Self::run).
-    pub fn stop(&self) {
-        self.stopped.set(true);
-        self.reads.wake();
-        self.ring_event();
-    }
-
-    /// Whether [`run`](Self::run) has been told to end.
-    pub fn has_stopped(&self) -> bool {
-        self.stopped.get()
     }
 
     /// The reads for which the core stays awake.
     pub fn reads(&self) -> Rc<Reads> {
         Rc::clone(&self.reads)
-    }
-
-    /// Wakes [`run`](Self::run) as a completion would.
-    fn ring_event(&self) {
-        let one = 1u64.to_ne_bytes();
-        // SAFETY: eight bytes are read from an array of eight.
-        let written = unsafe { libc::write(self.event.as_raw_fd(), one.as_ptr().cast(), one.len()) };
-        assert_eq!(written, 8, "an eventfd takes a count of one");
     }
 
     fn forget(&self, index: u32) {
@@ -363,22 +334,22 @@ impl Drop for Ring {
     }
 }
 
-/// A completion that arrives while the thread sleeps, in whichever ring, is posted at once and triggers the eventfd.
-/// One that arrives while the thread runs does not interrupt it; the queue's flag shows that it is there
-/// ([`Ring::turn`]).
-///
-/// `IORING_SETUP_DEFER_TASKRUN` is not suitable. Such a ring only posts completions when its owner enters it, and
-/// promises nothing to a thread that waits elsewhere. Depending on the kernel, the eventfd is then triggered late or
-/// never.
+fn poll_entry(fd: &impl AsFd, events: i16) -> squeue::Entry {
+    opcode::PollAdd::new(types::Fd(fd.as_fd().as_raw_fd()), events as u32).build()
+}
+
+/// A completion that arrives while the thread runs does not interrupt it; the queue's flag shows that it is there
+/// ([`Ring::turn`]). It is posted only when the thread enters this ring, so the thread must wait nowhere else.
 fn build_uring() -> io::Result<IoUring> {
     let modern = IoUring::builder()
         .setup_cqsize(RING_COMPLETIONS)
         .setup_single_issuer()
+        .setup_defer_taskrun()
         .setup_coop_taskrun()
         .setup_taskrun_flag()
         .build(RING_ENTRIES);
     match modern {
-        // Kernels before 6.0 do not know all of these flags.
+        // Kernels before 6.1 do not know all of these flags.
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
             IoUring::builder().setup_cqsize(RING_COMPLETIONS).build(RING_ENTRIES)
         }

@@ -1,6 +1,6 @@
 //! The executor of a core, with the interface that the storage engine uses.
 
-use crate::system;
+use crate::{system, tasks::Counted, timer};
 use evenkeel_host::Runtime;
 use glommio::TaskQueueHandle;
 use std::{
@@ -15,7 +15,7 @@ const MOMENT_TICKS: u64 = 20_000;
 /// Maximum number of attempts to read them at the same moment.
 const READINGS_MAX: usize = 4;
 
-/// glommio's tasks and timers, the system's clocks and random source.
+/// glommio's tasks, the core's timers, the system's clocks and random source.
 #[derive(Clone, Copy, Debug)]
 pub struct GlommioRuntime {
     queue: TaskQueueHandle,
@@ -32,7 +32,7 @@ impl GlommioRuntime {
 
 impl Runtime for GlommioRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        let task = glommio::spawn_local_into(task, self.queue);
+        let task = glommio::spawn_local_into(Counted::new(task), self.queue);
         // The queue is created with the core and never removed.
         drop(task.expect("the core's task queue exists as long as its executor").detach());
     }
@@ -61,11 +61,11 @@ impl Runtime for GlommioRuntime {
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
-        glommio::timer::sleep(duration)
+        timer::sleep(duration)
     }
 
     fn until_round(&self, period: Duration) -> impl Future<Output = ()> {
-        glommio::timer::sleep(rest_of_round(self.now_ns(), period))
+        timer::sleep(rest_of_round(self.now_ns(), period))
     }
 
     fn random(&self) -> u64 {

@@ -1,4 +1,4 @@
-//! A table of the operations under way. Its indices are stable and are reused without allocating.
+//! A table of operations under way, or of tasks. Its indices are stable and are reused without allocating.
 //!
 //! An index is the kernel's only name for an operation. So a slot is only given to another operation when
 //! the kernel has finished with the last one. This module knows nothing of rings.
@@ -28,6 +28,16 @@ impl<T> Slots<T> {
     /// If the slot is empty: the caller holds an index only while its operation lives.
     pub fn get_mut(&mut self, index: u32) -> &mut T {
         self.entries[index as usize].as_mut().expect("the operation is in its slot until it is taken")
+    }
+
+    /// The value in a slot, if there is one.
+    pub fn find(&mut self, index: u32) -> Option<&mut T> {
+        self.entries.get_mut(index as usize)?.as_mut()
+    }
+
+    /// All indices that have been given out.
+    pub fn indices(&self) -> std::ops::Range<u32> {
+        0..self.entries.len() as u32
     }
 
     /// # Panics

@@ -1,7 +1,12 @@
 //! Small queries to the kernel: limits, io_uring's switches, file locks, socket buffers.
 #![expect(unsafe_code, reason = "system calls that the standard library lacks")]
 
-use std::{fs::File, io, os::fd::AsRawFd, path::Path};
+use std::{
+    fs::File,
+    io,
+    os::fd::{AsRawFd, FromRawFd},
+    path::Path,
+};
 
 /// The limits of this process that a node depends on, as they stand after [`raise_limits`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +58,17 @@ pub fn limits() -> Limits {
 /// The value of `kernel.io_uring_disabled`, if the kernel has it.
 pub fn io_uring_disabled() -> Option<u32> {
     std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok()?.trim().parse().ok()
+}
+
+/// A new eventfd that never blocks.
+pub fn event() -> io::Result<File> {
+    // SAFETY: eventfd takes no pointers.
+    let event = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
+    if event < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the descriptor was just made and is owned by nobody else.
+    Ok(unsafe { File::from_raw_fd(event) })
 }
 
 /// The running kernel's release, for example `6.12.90`; empty if the system does not say.

@@ -1,62 +1,86 @@
-//! One timer that follows a moving deadline cheaply.
-//!
-//! A QUIC deadline moves with every packet, mostly to a later time. The timer underneath is only reset if
-//! the new deadline is earlier than its own. Otherwise it fires early once and is then set again.
+//! The timers of a core: a list by time. They cost the kernel nothing, because the core only tells it how long it may
+//! sleep ([`next`]).
 
 use std::{
-    future::Future,
-    pin::Pin,
-    task::{Context, Poll},
+    cell::RefCell,
+    collections::BTreeMap,
+    future::poll_fn,
+    task::{Context, Poll, Waker},
     time::{Duration, Instant},
 };
 
-/// A time later than any deadline, used when there is none.
-const NEVER: Duration = Duration::from_secs(3600);
+/// When a timer is due, and a number that tells it from others of that time.
+type Key = (Instant, u64);
 
-/// A timer for a deadline that moves.
-#[derive(Debug)]
-pub struct Timer {
-    timer: glommio::timer::Timer,
-    set_for: Instant,
+struct Timers {
+    waiting: BTreeMap<Key, Waker>,
+    made: u64,
 }
 
-impl Default for Timer {
-    fn default() -> Self {
-        Timer::new()
+thread_local! {
+    static TIMERS: RefCell<Timers> = const { RefCell::new(Timers { waiting: BTreeMap::new(), made: 0 }) };
+}
+
+/// When the earliest timer of this core is due.
+pub fn next() -> Option<Instant> {
+    TIMERS.with_borrow(|timers| timers.waiting.first_key_value().map(|((due, _), _)| *due))
+}
+
+/// Wakes the tasks whose timers are due, the earliest first.
+pub fn fire(now: Instant) {
+    let take = |timers: &mut Timers| {
+        timers.waiting.first_entry().filter(|first| first.key().0 <= now).map(|first| first.remove())
+    };
+    while let Some(waker) = TIMERS.with_borrow_mut(take) {
+        waker.wake();
     }
+}
+
+/// Resolves when `duration` has passed since it was first polled.
+pub async fn sleep(duration: Duration) {
+    let (mut timer, deadline) = (Timer::new(), Instant::now().checked_add(duration));
+    poll_fn(|context| timer.poll_at(context, deadline)).await;
+}
+
+/// A timer on the calling core, for a deadline that may move.
+#[derive(Debug, Default)]
+pub struct Timer {
+    key: Option<Key>,
 }
 
 impl Timer {
-    /// A timer on the calling core.
+    /// A timer that is not set.
     pub fn new() -> Timer {
-        Timer { timer: glommio::timer::Timer::new(NEVER), set_for: Instant::now() + NEVER }
+        Timer::default()
     }
 
-    /// Ready when `deadline` has passed. Otherwise the task is woken then or earlier, and must call this
-    /// again.
+    /// Ready when `deadline` has passed. Otherwise the task is woken then.
     pub fn poll_at(&mut self, context: &mut Context<'_>, deadline: Option<Instant>) -> Poll<()> {
-        loop {
-            if let Some(deadline) = deadline.filter(|deadline| *deadline < self.set_for) {
-                let now = Instant::now();
-                if deadline <= now {
-                    return Poll::Ready(());
-                }
-                self.timer.reset(deadline - now);
-                self.set_for = deadline;
-            }
-            if Pin::new(&mut self.timer).poll(context).is_pending() {
-                return Poll::Pending;
-            }
-            let now = Instant::now();
-            if deadline.is_some_and(|deadline| deadline <= now) {
-                // Set far ahead, so that the next deadline resets it.
-                self.timer = glommio::timer::Timer::new(NEVER);
-                self.set_for = now + NEVER;
-                return Poll::Ready(());
-            }
-            let wait = deadline.map_or(NEVER, |deadline| deadline - now);
-            self.timer = glommio::timer::Timer::new(wait);
-            self.set_for = now + wait;
+        let ahead = deadline.filter(|deadline| *deadline > Instant::now());
+        if self.key.map(|(due, _)| due) != ahead {
+            self.clear();
         }
+        let Some(due) = ahead else { return deadline.map_or(Poll::Pending, |_| Poll::Ready(())) };
+        let waker = context.waker().clone();
+        let former = TIMERS.with_borrow_mut(|timers| {
+            timers.made += 1;
+            timers.waiting.insert(*self.key.get_or_insert((due, timers.made)), waker)
+        });
+        // Dropping a waker may run code of others.
+        drop(former);
+        Poll::Pending
+    }
+
+    fn clear(&mut self) {
+        if let Some(key) = self.key.take() {
+            // After a panic the thread may be ending already.
+            drop(TIMERS.try_with(|timers| timers.borrow_mut().waiting.remove(&key)));
+        }
+    }
+}
+
+impl Drop for Timer {
+    fn drop(&mut self) {
+        self.clear();
     }
 }

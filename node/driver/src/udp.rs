@@ -37,6 +37,11 @@ impl ReceiveBatch {
         }
     }
 
+    /// Whether there was no room for more. Otherwise the socket was drained.
+    pub fn is_full(&self) -> bool {
+        self.filled == RECEIVE_BATCH
+    }
+
     /// What was received, in order.
     pub fn iter(&self) -> impl Iterator<Item = Received<'_>> {
         let memory = self.memory.chunks_exact(RECEIVE_BYTES);
@@ -139,6 +144,13 @@ impl UdpSocket {
     }
 }
 
+impl Drop for UdpSocket {
+    fn drop(&mut self) {
+        // A request for its readiness may still name the descriptor, which another file is about to get.
+        self.ring.pass_on();
+    }
+}
+
 /// A socket with buffers as large as the kernel's limits allow. Less than requested is no error.
 fn unbound(domain: Domain) -> io::Result<Socket> {
     let socket = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
@@ -175,7 +187,8 @@ impl Readiness {
 
     /// Ready when there may be something to receive. Call it only after the socket was drained.
     pub fn poll_ready(&mut self, socket: &UdpSocket, context: &mut Context<'_>) -> Poll<()> {
-        let waiting = self.waiting.get_or_insert_with(|| socket.ring.poll(&socket.socket, libc::POLLIN));
+        let waiting =
+            self.waiting.get_or_insert_with(|| socket.ring.poll_later(&socket.socket, libc::POLLIN));
         std::task::ready!(Pin::new(waiting).poll(context));
         self.waiting = None;
         Poll::Ready(())

@@ -74,7 +74,7 @@ pub async fn self_test(ring: &Rc<Ring>) -> io::Result<Duration> {
 mod tests {
     use super::*;
     use crate::{
-        core::{CoreConfig, Placement, run_core_beating},
+        core::{CoreConfig, Placement, run_core},
         files,
         ring::WriteMode,
     };
@@ -95,7 +95,7 @@ mod tests {
         test: impl FnOnce(crate::core::Core) -> Run + Send + 'static,
     ) -> T {
         let config = CoreConfig { name: "quiet".to_owned(), placement: Placement::Unbound };
-        run_core_beating(config, None, test).unwrap().join().unwrap()
+        run_core(config, test).unwrap().join().unwrap()
     }
 
     #[test]

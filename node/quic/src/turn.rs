@@ -77,7 +77,7 @@ impl<H: Handler> Turner<H> {
             self.state.core.poll_completions();
             let mut now = self.state.core.now();
             let has_to_send = !self.state.work.is_empty();
-            let received = self.unsent.is_none() && self.readiness.is_ready() && self.receive(now);
+            let has_more = self.unsent.is_none() && self.readiness.is_ready() && self.receive(now);
             self.expire(now);
             if self.state.phase.get() == EndpointPhase::Closing {
                 self.close_all();
@@ -95,7 +95,7 @@ impl<H: Handler> Turner<H> {
                 self.resend();
             } else if self.state.phase.get() == EndpointPhase::Closing && self.state.work.is_empty() {
                 return;
-            } else if received || !self.state.work.is_empty() || self.polls(now) {
+            } else if has_more || !self.state.work.is_empty() || self.polls(now) {
                 if !lets_run {
                     // Other tasks have their turn, however much there is to do here.
                     self.state.core.yield_now().await;
@@ -130,19 +130,15 @@ impl<H: Handler> Turner<H> {
     /// Receives one batch from the socket; returns whether there may be more.
     fn receive(&mut self, now: Instant) -> bool {
         let mut batch = mem::take(&mut self.batch);
-        let received = match self.state.socket.try_receive(&mut batch) {
-            Ok(received) => received,
-            Err(error) => {
-                tracing::warn!(%error, "receiving failed");
-                false
-            }
-        };
-        for run in batch.iter().take(if received { usize::MAX } else { 0 }) {
+        if let Err(error) = self.state.socket.try_receive(&mut batch) {
+            tracing::warn!(%error, "receiving failed");
+        }
+        for run in batch.iter() {
             self.last_received = Some(now);
             self.datagrams(now, &run);
         }
         self.batch = batch;
-        received
+        self.batch.is_full()
     }
 
     fn datagrams(&mut self, now: Instant, run: &Received<'_>) {

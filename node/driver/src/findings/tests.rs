@@ -55,7 +55,7 @@ fn whatever_blocks_io_uring_is_told_apart() {
         (libc::EPERM, switched(1), "the group that kernel.io_uring_group names"),
         (libc::EPERM, filtered, "Allow io_uring_setup"),
         (libc::ENOSYS, filtered, "Allow io_uring_setup"),
-        (libc::ENOSYS, open, "Use a kernel that is built with io_uring"),
+        (libc::ENOSYS, open, "Use Linux 6.1 or later, built with io_uring"),
         (libc::EPERM, open, "dmesg"),
         (libc::ENOMEM, open, "locked memory: at most 8 MiB"),
         (libc::ENOMEM, filtered, "run fewer cores"),

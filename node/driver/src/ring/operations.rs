@@ -117,7 +117,7 @@ impl Ring {
         let link = squeue::Flags::IO_LINK;
         let operation = match mode {
             // The core is woken once: if the write fails, only the write reports it, and not its sync.
-            WriteMode::Linked if self.skips => {
+            WriteMode::Linked if self.skips.get() => {
                 let entries = [write.flags(link | squeue::Flags::SKIP_SUCCESS), datasync(file)];
                 self.submit_expecting(entries, owned, 1, [length.cast_signed(), 0])
             }
@@ -143,12 +143,11 @@ impl Ring {
     /// Submits a read. While others are under way, it may wait for a few more, so that the device is told of them all
     /// at once. Every [turn](Self::turn) and every other operation passes on those that wait.
     fn submit_read(self: &Rc<Self>, read: squeue::Entry, owned: Owned) -> Submission {
-        let is_held = self.is_held.get();
         let waiting = self.uring.borrow_mut().submission().len();
-        self.is_held.set(is_held || (self.reads.under_way() > 1 && waiting + 1 < READS_TOGETHER));
-        let submission = self.submit([read], owned);
-        self.is_held.set(is_held);
-        submission
+        match self.reads.under_way() > 1 && waiting + 1 < READS_TOGETHER {
+            true => self.submit_later(read, owned),
+            false => self.submit([read], owned),
+        }
     }
 
     /// Fills all of `buffers`, one behind the other.
@@ -234,19 +233,15 @@ mod tests {
         let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
         let fd = OwnedFd::from(options.open(&path).unwrap());
         let config = CoreConfig { name: "ring".to_owned(), placement: Placement::Unbound };
-        let core = run_core(config, move |_| async move {
-            let mut ring = Ring::new().unwrap();
-            let own = Rc::get_mut(&mut ring).expect("it is new");
-            own.skips &= skips;
-            let runner = glommio::spawn_local(ring.clone().run());
+        let core = run_core(config, move |core| async move {
+            let ring = core.ring();
+            ring.skips.set(ring.skips.get() && skips);
             let file = ring.file(fd);
             let mut last = Ok(());
             for _ in 0..100 {
                 let written = ring.write(&file, 0, ring.pool().buffer(4096), 4096, WriteMode::Linked).await;
                 last = written.0;
             }
-            ring.stop();
-            runner.await;
             last.map_err(|error| error.raw_os_error())
         });
         core.unwrap().join().unwrap().map_err(|code| io::Error::from_raw_os_error(code.unwrap()))

@@ -1,0 +1,79 @@
+//! Where other threads leave the numbers of tasks that they wake. Each core has one mailbox.
+
+use crate::{ring::Ring, system};
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{self, Read, Write},
+    mem,
+    rc::Rc,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU32, Ordering},
+    },
+};
+
+/// The mailboxes of all cores of this process that run.
+static MAILBOXES: Mutex<BTreeMap<u32, Arc<Shared>>> = Mutex::new(BTreeMap::new());
+static NEXT_CORE: AtomicU32 = AtomicU32::new(0);
+
+struct Shared {
+    tasks: Mutex<Vec<u32>>,
+    /// An eventfd, readable while there are tasks.
+    bell: File,
+}
+
+/// The mailbox of a core. What is posted after it was dropped is lost.
+pub struct Mailbox {
+    core: u32,
+    shared: Arc<Shared>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Mailbox {
+    /// An empty mailbox with a number of its own.
+    ///
+    /// # Errors
+    /// No file could be opened.
+    pub fn new() -> io::Result<Mailbox> {
+        let shared = Arc::new(Shared { tasks: Mutex::default(), bell: system::event()? });
+        let core = NEXT_CORE.fetch_add(1, Ordering::Relaxed);
+        lock(&MAILBOXES).insert(core, Arc::clone(&shared));
+        Ok(Mailbox { core, shared })
+    }
+
+    /// The number by which others find it.
+    pub fn core(&self) -> u32 {
+        self.core
+    }
+
+    /// Leaves the number of a task for a core.
+    pub fn post(core: u32, task: u32) {
+        let Some(shared) = lock(&MAILBOXES).get(&core).cloned() else { return };
+        let is_first = {
+            let mut tasks = lock(&shared.tasks);
+            tasks.push(task);
+            tasks.len() == 1
+        };
+        if is_first {
+            (&shared.bell).write_all(&1u64.to_ne_bytes()).expect("an eventfd takes a count of one");
+        }
+    }
+
+    /// Waits for the bell, and takes what was posted.
+    pub async fn take(&self, ring: &Rc<Ring>) -> Vec<u32> {
+        ring.poll(&self.shared.bell, libc::POLLIN).await;
+        // Silenced first: whoever finds the list empty from now on rings again. It may be silent already.
+        drop((&self.shared.bell).read(&mut [0; 8]));
+        mem::take(&mut lock(&self.shared.tasks))
+    }
+}
+
+impl Drop for Mailbox {
+    fn drop(&mut self) {
+        lock(&MAILBOXES).remove(&self.core);
+    }
+}

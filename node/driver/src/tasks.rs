@@ -1,0 +1,152 @@
+//! Knows which tasks of a core are ready, so that the core knows when it may sleep.
+//!
+//! glommio runs the tasks, but does not tell whether any is ready. So each task is [`Counted`]: its future gets a waker
+//! of this module, which counts the task as ready and then wakes it in glommio. Such a waker is only two numbers, that
+//! of the core and that of the task. It is free to copy and to drop, on any thread. One that outlives its task may wake
+//! a later task in vain.
+//!
+//! Other threads leave the number of the task in the core's [`Mailbox`].
+#![expect(unsafe_code, reason = "wakers without memory, and a future that is pinned within another")]
+
+use crate::{mailbox::Mailbox, slots::Slots};
+use std::{
+    cell::RefCell,
+    future::Future,
+    pin::Pin,
+    ptr,
+    task::{Context, Poll, RawWaker, RawWakerVTable, Waker},
+};
+
+thread_local! {
+    static TASKS: RefCell<Option<Tasks>> = const { RefCell::new(None) };
+}
+
+struct Tasks {
+    /// The number of the core's mailbox.
+    core: u32,
+    slots: Slots<Task>,
+    ready: usize,
+    has_ended: bool,
+}
+
+struct Task {
+    /// Wakes it in glommio; known from its first turn on.
+    waker: Option<Waker>,
+    is_ready: bool,
+}
+
+impl Tasks {
+    fn wake(&mut self, number: u32) {
+        let Some(task) = self.slots.find(number).filter(|task| !task.is_ready) else { return };
+        task.is_ready = true;
+        self.ready += 1;
+        // This only puts the task into its queue.
+        task.waker.iter().for_each(Waker::wake_by_ref);
+    }
+}
+
+fn with_tasks<T>(act: impl FnOnce(&mut Tasks) -> T) -> T {
+    TASKS.with_borrow_mut(|tasks| act(tasks.as_mut().expect("tasks run on the thread of a core")))
+}
+
+/// Makes this thread that of the core with this mailbox.
+pub fn begin(mailbox: &Mailbox) {
+    TASKS.set(Some(Tasks {
+        core: mailbox.core(),
+        slots: Slots::with_capacity(0),
+        ready: 0,
+        has_ended: false,
+    }));
+}
+
+/// Ends all tasks: each is dropped at its next turn, which comes at once.
+pub fn end() {
+    with_tasks(|tasks| {
+        tasks.has_ended = true;
+        tasks.slots.indices().for_each(|number| tasks.wake(number));
+    });
+}
+
+/// Whether no task is ready, and the core has not ended.
+pub fn are_waiting() -> bool {
+    with_tasks(|tasks| tasks.ready == 0 && !tasks.has_ended)
+}
+
+/// Whether [`end`] was called.
+pub fn have_ended() -> bool {
+    with_tasks(|tasks| tasks.has_ended)
+}
+
+/// Wakes a task of any core, from any thread.
+pub fn wake(core: u32, number: u32) {
+    let wake_here = |tasks: &RefCell<Option<Tasks>>| {
+        tasks.borrow_mut().as_mut().filter(|tasks| tasks.core == core).map(|tasks| tasks.wake(number))
+    };
+    if !matches!(TASKS.try_with(wake_here), Ok(Some(()))) {
+        Mailbox::post(core, number);
+    }
+}
+
+const _: () = assert!(usize::BITS == 2 * u32::BITS, "a waker holds two numbers instead of a pointer");
+
+static WAKERS: RawWakerVTable =
+    RawWakerVTable::new(|numbers| RawWaker::new(numbers, &WAKERS), wake_by_numbers, wake_by_numbers, drop);
+
+fn wake_by_numbers(numbers: *const ()) {
+    wake((numbers.addr() >> u32::BITS) as u32, numbers.addr() as u32);
+}
+
+fn waker(core: u32, number: u32) -> Waker {
+    let numbers = ptr::without_provenance((core as usize) << u32::BITS | number as usize);
+    // SAFETY: the functions never follow the pointer, and any thread may call them at any time.
+    unsafe { Waker::new(numbers, &WAKERS) }
+}
+
+/// The future of a task. It counts as ready until its first turn, and yields nothing if the core ends before it does.
+pub struct Counted<F> {
+    number: u32,
+    future: F,
+}
+
+impl<F> Counted<F> {
+    /// Counts a new task of the calling core.
+    pub fn new(future: F) -> Self {
+        let number = with_tasks(|tasks| {
+            tasks.ready += 1;
+            tasks.slots.insert(Task { waker: None, is_ready: true })
+        });
+        Counted { number, future }
+    }
+}
+
+impl<F: Future> Future for Counted<F> {
+    type Output = Option<F::Output>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let number = self.number;
+        let core = with_tasks(|tasks| {
+            let task = tasks.slots.get_mut(number);
+            task.waker.get_or_insert_with(|| context.waker().clone());
+            tasks.ready -= usize::from(std::mem::take(&mut task.is_ready));
+            (!tasks.has_ended).then_some(tasks.core)
+        });
+        let Some(core) = core else { return Poll::Ready(None) };
+        // SAFETY: the future is never moved out of its place, not by `drop` either.
+        let future = unsafe { self.map_unchecked_mut(|counted| &mut counted.future) };
+        future.poll(&mut Context::from_waker(&waker(core, number))).map(Some)
+    }
+}
+
+impl<F> Drop for Counted<F> {
+    fn drop(&mut self) {
+        // After a panic the thread may be ending already.
+        let task = TASKS.try_with(|tasks| {
+            let mut tasks = tasks.borrow_mut();
+            let tasks = tasks.as_mut()?;
+            let task = tasks.slots.remove(self.number);
+            tasks.ready -= usize::from(task.is_ready);
+            Some(task)
+        });
+        drop(task);
+    }
+}

@@ -1,0 +1,177 @@
+//! A core sleeps when no task is ready, and only then. Each test that ends shows that no wake-up was lost.
+
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
+
+use evenkeel_driver::{Core, CoreConfig, CoreHandle, Placement, Timer, run_core};
+use evenkeel_host::Runtime;
+use futures_channel::oneshot;
+use std::{
+    cell::{Cell, RefCell},
+    future::{Future, pending, poll_fn},
+    rc::Rc,
+    sync::{Arc, mpsc},
+    task::{Poll, Waker},
+    thread,
+    time::{Duration, Instant},
+};
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+fn start<T: Send + 'static, Run: Future<Output = T> + 'static>(
+    test: impl FnOnce(Core) -> Run + Send + 'static,
+) -> CoreHandle<T> {
+    run_core(CoreConfig { name: "waiting".to_owned(), placement: Placement::Unbound }, test).unwrap()
+}
+
+async fn own_waker() -> Waker {
+    poll_fn(|context| Poll::Ready(context.waker().clone())).await
+}
+
+/// How often the calling thread has gone to sleep.
+fn sleeps() -> u64 {
+    let status = std::fs::read_to_string("/proc/thread-self/status").unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+    line.unwrap().trim().parse().unwrap()
+}
+
+#[test]
+fn two_cores_wake_each_other_again_and_again() {
+    const TIMES: usize = 2000;
+    let (pings, pinged): (Vec<_>, Vec<_>) = (0..TIMES).map(|_| oneshot::channel()).unzip();
+    let (pongs, ponged): (Vec<_>, Vec<_>) = (0..TIMES).map(|_| oneshot::channel()).unzip();
+    let answering = start(|_| async move {
+        for (ping, pong) in pinged.into_iter().zip(pongs) {
+            pong.send(ping.await.unwrap() + 1).unwrap();
+        }
+    });
+    let asking = start(|_| async move {
+        let mut count = 0;
+        for (ping, pong) in pings.into_iter().zip(ponged) {
+            ping.send(count).unwrap();
+            count = pong.await.unwrap();
+        }
+        count
+    });
+    assert_eq!(asking.join().unwrap(), TIMES);
+    answering.join().unwrap();
+}
+
+#[test]
+fn another_thread_is_heard_while_a_task_runs_on_and_on() {
+    let core = start(|core| async move {
+        let (done, (sender, heard)) = (Rc::new(Cell::new(false)), oneshot::channel());
+        let has_heard = Rc::clone(&done);
+        core.spawn(async move { has_heard.set(heard.await.unwrap()) });
+        core.yield_now().await;
+        thread::spawn(move || sender.send(true).unwrap());
+        while !done.get() {
+            core.yield_now().await;
+        }
+    });
+    core.join().unwrap();
+}
+
+#[test]
+fn background_tasks_run_beside_a_busy_task_and_keep_an_idle_core_awake() {
+    const TURNS: u32 = 20_000;
+    let core = start(|core| async move {
+        let (turns, (sender, ended)) = (Rc::new(Cell::new(0)), oneshot::channel());
+        core.background().spawn({
+            let (core, turns) = (core.clone(), Rc::clone(&turns));
+            async move {
+                for turn in 1..=TURNS {
+                    turns.set(turn);
+                    core.yield_now().await;
+                }
+                sender.send(()).unwrap();
+            }
+        });
+        while turns.get() == 0 {
+            core.yield_now().await;
+        }
+        ended.await.unwrap();
+        turns.get()
+    });
+    assert_eq!(core.join().unwrap(), TURNS);
+}
+
+#[test]
+fn timers_fire_in_the_order_of_their_times_and_never_early() {
+    let core = start(|core| async move {
+        let (began, fired) = (Instant::now(), Rc::new(RefCell::new(Vec::new())));
+        for number in [3, 1, 4, 2, 0] {
+            let (fired, due) = (Rc::clone(&fired), began + (200 + 2 * number) * MILLISECOND);
+            core.spawn(async move {
+                let mut timer = Timer::new();
+                poll_fn(|context| timer.poll_at(context, Some(due))).await;
+                fired.borrow_mut().push((number, Instant::now() >= due));
+            });
+        }
+        while fired.borrow().len() < 5 {
+            core.sleep(MILLISECOND).await;
+        }
+        fired.take()
+    });
+    assert_eq!(core.join().unwrap(), [0, 1, 2, 3, 4].map(|number| (number, true)));
+}
+
+#[test]
+fn timers_that_were_moved_or_dropped_wake_no_core() {
+    const TIMERS: u32 = 50;
+    let core = start(|core| async move {
+        let (now, mut moved) = (Instant::now(), Timer::new());
+        poll_fn(|context| {
+            for due in (1..=TIMERS).map(|number| Some(now + number * 2 * MILLISECOND)) {
+                let _ = (moved.poll_at(context, due), Timer::new().poll_at(context, due));
+            }
+            assert!(moved.poll_at(context, None).is_pending());
+            Poll::Ready(())
+        })
+        .await;
+        let before = sleeps();
+        core.sleep(3 * TIMERS * MILLISECOND).await;
+        sleeps() - before
+    });
+    let sleeps = core.join().unwrap();
+    assert!((1..u64::from(TIMERS) / 5).contains(&sleeps), "it went to sleep {sleeps} times");
+}
+
+#[test]
+fn tasks_end_with_their_core_whether_they_wait_or_run() {
+    let held = Arc::new(());
+    let (waiting, running) = (Arc::clone(&held), Arc::clone(&held));
+    let core = start(|core| async move {
+        core.spawn(async move {
+            let _held = waiting;
+            pending().await
+        });
+        let own = core.clone();
+        core.spawn(async move {
+            let _held = running;
+            loop {
+                own.yield_now().await;
+            }
+        });
+        core.yield_now().await;
+    });
+    core.join().unwrap();
+    assert_eq!(Arc::strong_count(&held), 1);
+}
+
+#[test]
+fn a_waker_may_outlive_its_task_and_its_core() {
+    let (sender, wakers) = mpsc::channel();
+    let core = start(|core| async move {
+        let (ended, waker) = oneshot::channel();
+        core.spawn(async move { ended.send(own_waker().await).unwrap() });
+        let waker = waker.await.unwrap();
+        waker.wake_by_ref();
+        // Had it counted a task as ready, the core would never sleep again.
+        let before = sleeps();
+        core.sleep(200 * MILLISECOND).await;
+        sender.send(waker).unwrap();
+        sleeps() > before
+    });
+    assert!(core.join().unwrap());
+    wakers.recv().unwrap().wake();
+}
