@@ -9,7 +9,8 @@
 //! nobody tells.
 //!
 //! A copy may miss it too, and still believe in its leader: that one says it once, and then forgets the copy. No other
-//! member could ever come to its shard. So copies make sure now and then, and at once if they have turned one away.
+//! member could ever come to its shard. So copies make sure now and then, and at once if they have turned one away. One
+//! that finds neither a leader nor a row then is as forlorn as one that knows of no leader.
 //!
 //! A partition also has no row once it is split, and its halves have none until then. Their members stay.
 
@@ -21,10 +22,11 @@ use crate::orders::partition_row;
 use crate::succession::Succession;
 use crate::together::at_most;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{MemberKind, PartitionId, Seat};
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{Generation, MemberKind, PartitionId, Seat};
 use evenkeel_partition::{CreateError, Partition, Redirect, Shard};
 use evenkeel_wire::message::{PartitionState, TakeBack};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
 
 /// What the members of a group say about another one.
@@ -41,11 +43,21 @@ enum Answer {
     },
 }
 
+/// Why a member asks what becomes of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Doubt {
+    /// It knows that its group does not count it.
+    Stranger,
+    /// It has had no leader for a while, or is a log replica.
+    Forlorn,
+    /// It believes in a leader whose core is alive, but has found neither that leader nor a row for a while.
+    Deserted,
+}
+
 /// Sees to the members of a shard that their groups do not count, for as long as it is polled. Also has the groups that
 /// are led here do what makes such members needless.
 pub async fn see_to_strangers<D: Disk, R: Runtime>(succession: &Rc<Succession<D, R>>) {
-    let mut forlorn_since: HashMap<PartitionId, u64> = HashMap::new();
-    let (mut turn, mut refused) = (None, Vec::new());
+    let (mut turn, mut refused, mut forlorn) = (None, Vec::new(), Forlorn::default());
     for round in 0_u64.. {
         succession.runtime.until_round(STRANGERS_ASK_EVERY).await;
         if succession.is_closing() {
@@ -53,25 +65,62 @@ pub async fn see_to_strangers<D: Disk, R: Runtime>(succession: &Rc<Succession<D,
         }
         succession.settle();
         refused = drop_all(succession, refused).await;
-        let believers = unsure(&succession.shard, &mut turn).into_iter();
-        at_most(STRANGERS_AT_ONCE, believers.map(|partition| make_sure(succession, partition))).await;
-        let strangers = succession.shard.strangers();
-        let mut seen: HashSet<PartitionId> = strangers.iter().map(|partition| partition.row().id).collect();
-        // A member that missed the end of its table believes that it is one, and waits for a leader for ever. So does a
-        // log replica that missed that it was replaced.
-        let now_ns = succession.runtime.now_ns();
-        let is_due = round.is_multiple_of(FORLORN_ROUNDS);
-        let mut forlorn = if is_due { succession.shard.forlorn() } else { Vec::new() };
-        let present: HashSet<PartitionId> = forlorn.iter().map(|partition| partition.row().id).collect();
-        forlorn_since.retain(|id, _| !is_due || present.contains(id));
-        forlorn.retain(|partition| {
-            let since_ns = *forlorn_since.entry(partition.row().id).or_insert(now_ns);
-            now_ns - since_ns >= FORLORN_AFTER.as_nanos() as u64 && seen.insert(partition.row().id)
-        });
-        let strangers = strangers.into_iter().map(|partition| (partition, true));
-        let all = strangers.chain(forlorn.into_iter().map(|partition| (partition, false)));
-        let looks = all.map(|(partition, is_stranger)| see_to(succession, partition, is_stranger));
+        let believers = unsure(&succession.shard, &mut turn);
+        let looks = believers.iter().map(|partition| make_sure(succession, partition));
+        for (partition, is_deserted) in believers.iter().zip(at_most(STRANGERS_AT_ONCE, looks).await) {
+            forlorn.note(partition.row(), is_deserted);
+        }
+        let strangers = succession.shard.strangers().into_iter();
+        let mut doubting: Vec<_> = strangers.map(|partition| (partition, Doubt::Stranger)).collect();
+        if round.is_multiple_of(FORLORN_ROUNDS) {
+            doubting.extend(forlorn.take_due(&succession.shard, succession.runtime.now_ns()));
+        }
+        let mut seen = HashSet::new();
+        doubting.retain(|(partition, _)| seen.insert(partition.row().id));
+        let looks = doubting.into_iter().map(|(partition, doubt)| see_to(succession, partition, doubt));
         refused.extend(at_most(STRANGERS_AT_ONCE, looks).await.into_iter().flatten());
+    }
+}
+
+/// The members of a shard that may have missed the end of their table, or that they were replaced. They believe that they
+/// are members, and would wait for a leader for ever.
+#[derive(Default)]
+struct Forlorn {
+    /// Since when each has been so.
+    since_ns: HashMap<PartitionId, u64>,
+    /// Those that the shard does not know of.
+    deserted: BTreeMap<PartitionId, Generation>,
+}
+
+impl Forlorn {
+    /// A member has made sure.
+    fn note(&mut self, row: &PartitionRow, is_deserted: bool) {
+        match is_deserted {
+            true => self.deserted.insert(row.id, row.generation),
+            false => self.deserted.remove(&row.id),
+        };
+    }
+
+    /// Those that have been so for long enough.
+    fn take_due<D: Disk, R: Runtime>(
+        &mut self,
+        shard: &Shard<D, R>,
+        now_ns: u64,
+    ) -> Vec<(Rc<Partition<D, R>>, Doubt)> {
+        let mut all = shard.forlorn();
+        self.deserted.retain(|&id, &mut generation| {
+            let follower = shard.serving(id, generation).filter(|here| here.reign().is_none());
+            follower.map(|follower| all.push(follower)).is_some()
+        });
+        let present: HashSet<PartitionId> = all.iter().map(|partition| partition.row().id).collect();
+        self.since_ns.retain(|id, _| present.contains(id));
+        let due = all.into_iter().filter_map(|partition| {
+            let id = partition.row().id;
+            let is_due =
+                now_ns - *self.since_ns.entry(id).or_insert(now_ns) >= FORLORN_AFTER.as_nanos() as u64;
+            is_due.then(|| (partition, self.deserted.remove(&id).map_or(Doubt::Forlorn, |_| Doubt::Deserted)))
+        });
+        due.collect()
     }
 }
 
@@ -90,14 +139,17 @@ fn unsure<D: Disk, R: Runtime>(
 }
 
 /// Has a member hear who the members of its group are. If it is none of them, it asks from now on what becomes of it.
-async fn make_sure<D: Disk, R: Runtime>(succession: &Succession<D, R>, partition: Rc<Partition<D, R>>) {
-    if hear_members(succession, &partition, &known(&partition)).await {
-        return;
+/// Yields whether it has found neither a leader nor a row.
+async fn make_sure<D: Disk, R: Runtime>(succession: &Succession<D, R>, partition: &Partition<D, R>) -> bool {
+    if hear_members(succession, partition, &known(partition)).await {
+        return false;
     }
     // All those that it knows may be gone.
-    if let Ok(Some(stored)) = succession.members.partition_row(partition.row().id).await {
-        hear_members(succession, &partition, &listed(&partition, &stored)).await;
+    let row = succession.members.partition_row(partition.row().id).await;
+    if let Ok(Some(stored)) = &row {
+        hear_members(succession, partition, &listed(partition, stored)).await;
     }
+    matches!(row, Ok(None))
 }
 
 /// Asks these members of a group, one after the other, who all its members are; yields whether one was sure.
@@ -162,7 +214,7 @@ async fn drop_member<D: Disk, R: Runtime>(
 async fn see_to<D: Disk, R: Runtime>(
     succession: &Succession<D, R>,
     partition: Rc<Partition<D, R>>,
-    is_stranger: bool,
+    doubt: Doubt,
 ) -> Option<Rc<Partition<D, R>>> {
     let id = partition.row().id;
     let is_needless = match ask(succession, &partition, &known(&partition)).await {
@@ -171,7 +223,7 @@ async fn see_to<D: Disk, R: Runtime>(
         // The group may have moved on without a word to this member, or its table may be gone.
         Answer::NoLeader { is_gone } => match succession.members.partition_row(id).await {
             Ok(None) if id == PartitionId::CATALOGUE => false,
-            Ok(None) => (is_stranger || is_gone) && !lives_on(succession, &partition).await,
+            Ok(None) => (doubt == Doubt::Stranger || is_gone) && !lives_on(succession, &partition).await,
             Ok(Some(stored)) => {
                 ask(succession, &partition, &listed(&partition, &stored)).await == Answer::Needless
             }
@@ -179,8 +231,9 @@ async fn see_to<D: Disk, R: Runtime>(
         },
     };
     // A group that has found a leader meanwhile is alive. But a log replica names its last one for ever.
-    let is_alone =
-        is_stranger || partition.kind() == MemberKind::Log || partition.redirect().leader.is_none();
+    let is_alone = doubt != Doubt::Forlorn
+        || partition.kind() == MemberKind::Log
+        || partition.redirect().leader.is_none();
     if !is_needless || !is_alone || succession.is_closing() {
         return None;
     }
@@ -195,10 +248,13 @@ async fn see_to<D: Disk, R: Runtime>(
 async fn lives_on<D: Disk, R: Runtime>(succession: &Succession<D, R>, partition: &Partition<D, R>) -> bool {
     let members = &succession.members;
     // The halves of a partition get rows when it loses its own.
-    if let Some(whole) = partition.row().parent
-        && !matches!(members.partition_row(whole).await, Ok(None))
-    {
-        return true;
+    if let Some(whole) = partition.row().parent {
+        // That may have happened just now, so the half's row is asked for once more.
+        for id in [whole, partition.row().id] {
+            if !matches!(members.partition_row(id).await, Ok(None)) {
+                return true;
+            }
+        }
     }
     // It may be split itself and not know it yet. The halves here will learn it from the others.
     let Some([(left, generation), _]) = partition.halves_in_log() else { return false };
