@@ -44,6 +44,7 @@ mod limits;
 mod lives;
 mod members;
 pub mod metadata;
+mod missing;
 pub mod mistakes;
 mod nodes;
 pub mod orders;

@@ -18,6 +18,7 @@ use crate::limits::{
     FORLORN_AFTER, FORLORN_ROUNDS, MEMBER_ANSWERS_WITHIN, MEMBERS_IN_TURN, STRANGERS_ASK_EVERY,
     STRANGERS_AT_ONCE,
 };
+use crate::missing::Laggards;
 use crate::orders::partition_row;
 use crate::succession::Succession;
 use crate::together::at_most;
@@ -38,7 +39,8 @@ enum Answer {
     Needed,
     /// None of them leads.
     NoLeader {
-        /// Whether none is a member of the group, and all have answered but those on nodes that never come back.
+        /// Whether none is a member of the group. Most of them have said so, or all but those on nodes that never come
+        /// back.
         is_gone: bool,
     },
 }
@@ -55,9 +57,10 @@ enum Doubt {
 }
 
 /// Sees to the members of a shard that their groups do not count, for as long as it is polled. Also has the groups that
-/// are led here do what makes such members needless.
+/// are led here do what makes such members needless, and replace those that are [missing](crate::missing).
 pub async fn see_to_strangers<D: Disk, R: Runtime>(succession: &Rc<Succession<D, R>>) {
     let (mut turn, mut refused, mut forlorn) = (None, Vec::new(), Forlorn::default());
+    let mut laggards = Laggards::default();
     for round in 0_u64.. {
         succession.runtime.until_round(STRANGERS_ASK_EVERY).await;
         if succession.is_closing() {
@@ -65,7 +68,10 @@ pub async fn see_to_strangers<D: Disk, R: Runtime>(succession: &Rc<Succession<D,
         }
         succession.settle();
         refused = drop_all(succession, refused).await;
-        let believers = unsure(&succession.shard, &mut turn);
+        let next = succession.shard.in_turn(turn, MEMBERS_IN_TURN);
+        turn = next.last().filter(|_| next.len() == MEMBERS_IN_TURN).map(|last| last.row().id);
+        next.iter().for_each(|partition| laggards.look_at(partition, succession.runtime.now_ns()));
+        let believers = unsure(&succession.shard, next);
         let looks = believers.iter().map(|partition| make_sure(succession, partition));
         for (partition, is_deserted) in believers.iter().zip(at_most(STRANGERS_AT_ONCE, looks).await) {
             forlorn.note(partition.row(), is_deserted);
@@ -79,6 +85,7 @@ pub async fn see_to_strangers<D: Disk, R: Runtime>(succession: &Rc<Succession<D,
         doubting.retain(|(partition, _)| seen.insert(partition.row().id));
         let looks = doubting.into_iter().map(|(partition, doubt)| see_to(succession, partition, doubt));
         refused.extend(at_most(STRANGERS_AT_ONCE, looks).await.into_iter().flatten());
+        laggards.replace_missing(succession).await;
     }
 }
 
@@ -124,13 +131,12 @@ impl Forlorn {
     }
 }
 
-/// The members that make sure now that they count: those that have turned away new ones, and a few others in turn.
+/// The members that make sure now that they count: those that have turned away new ones, and those that are `next` in
+/// turn.
 fn unsure<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
-    turn: &mut Option<PartitionId>,
+    next: Vec<Rc<Partition<D, R>>>,
 ) -> Vec<Rc<Partition<D, R>>> {
-    let next = shard.in_turn(*turn, MEMBERS_IN_TURN);
-    *turn = next.last().filter(|_| next.len() == MEMBERS_IN_TURN).map(|last| last.row().id);
     let mut unsure = shard.doubted();
     unsure.extend(next);
     // A leader that was replaced has lost its lease, and learns why when it stands again.
@@ -274,7 +280,7 @@ async fn ask<D: Disk, R: Runtime>(
     let (row, own) = (partition.row(), succession.own);
     let (id, generation, member) = (row.id, row.generation, partition.member());
     let question = PartitionState { partition: id, generation };
-    let mut is_gone = true;
+    let (mut absent, mut present, mut unheard) = (0, 0, 0);
     for at in others.iter().map(|seat| seat.place).filter(|place| *place != own) {
         match succession.members.ask_member(at, &question).await {
             Ok(Some(state)) if state.leased => {
@@ -292,11 +298,12 @@ async fn ask<D: Disk, R: Runtime>(
                 };
                 return if is_needless { Answer::Needless } else { Answer::Needed };
             }
-            Ok(None) => {}
+            Ok(None) => absent += 1,
             // What it held is gone with it.
             Err(_) if succession.nodes.is_gone(at.node) => {}
-            Ok(Some(_)) | Err(_) => is_gone = false,
+            Ok(Some(_)) => present += 1,
+            Err(_) => unheard += 1,
         }
     }
-    Answer::NoLeader { is_gone }
+    Answer::NoLeader { is_gone: present == 0 && (unheard == 0 || 2 * absent > others.len()) }
 }

@@ -660,3 +660,19 @@ fn of_two_nodes_that_are_down_only_one_is_removed_if_a_group_has_members_on_both
     let refused: Vec<String> = removed.filter_map(Result::err).map(|error| error.to_string()).collect();
     assert!(refused.len() == 1 && refused[0].contains("would be gone for good"), "{refused:?}");
 }
+
+#[test]
+fn a_member_that_is_gone_from_a_shard_that_is_up_is_replaced_there() {
+    let cluster = with_items();
+    let (id, [(lost, _), _]) = any_followers(&cluster);
+    let leader = cluster.machine(cluster.leader(id)).serving(id).expect("it leads");
+    let machine = cluster.machine(lost.place.node.0);
+    assert!(cluster.run(machine.shard.drop_partition(id, leader.row().generation, None)).is_ok());
+    assert!(cluster.run(leader.delete(&[leader.row().lower.as_slice(), &[1]].concat())).is_ok());
+
+    let is_new = |seat: &Seat| seat.place == lost.place && seat.member > lost.member && is_copy(seat);
+    let is_whole = |cluster: &Cluster| groups(cluster).get(&id).is_some_and(|seats| seats.iter().any(is_new));
+    assert!(cluster.until(PATIENCE, is_whole).is_some(), "{:?}", groups(&cluster));
+    cluster.pass(SECOND);
+    assert_eq!(machine.serving(id).map(|copy| copy.counts().items), Some(2));
+}
