@@ -57,7 +57,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Whether a new group will never have a majority, given why these members of it were not made. One is lost if its
     /// node is gone for good. So is one that its shard refuses, because it may have forgotten it: the shard is whole
-    /// again only when the table is made, or laid out under numbers that it cannot have forgotten.
+    /// again only when the table is made, or laid out under numbers that it cannot have forgotten. Beside one of these,
+    /// a node that is away is not waited for: it may never come back.
     pub(super) async fn is_lost(
         &self,
         row: &PartitionRow,
@@ -74,7 +75,10 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             let seat = row.replicas.iter().find(|seat| seat.member == member);
             seat.is_some_and(|seat| self.may_be_forgotten(seat.place, row.id))
         };
-        let lost = left.iter().filter(|(member, error)| is_gone(*member) || is_refused(error)).count();
+        let is_lost = |(member, error): &&(MemberId, StepError)| {
+            is_gone(*member) || is_refused(error) || matches!(error, StepError::Away(_))
+        };
+        let lost = left.iter().filter(is_lost).count();
         // Otherwise another layout would fare no better.
         let is_outdated = |(member, error): &(MemberId, StepError)| {
             is_gone(*member) || is_refused(error) && is_forgotten(*member)
