@@ -413,9 +413,9 @@ pub trait Core: Sized + 'static {
         None
     }
 
-    /// The last durable frame of its log.
-    fn log_frame(&self) -> u64 {
-        0
+    /// The last durable frame of its log, if that is open.
+    fn log_frame(&self) -> Option<u64> {
+        None
     }
 
     /// The last frame of another core's log that this one was told of in this life.

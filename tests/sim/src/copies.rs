@@ -23,9 +23,10 @@ pub struct DiskCopy {
 }
 
 impl DiskCopy {
-    /// A copy of the disk of a core as it is now.
-    pub fn take<C: Core>(core: &C, disk: &MemoryDisk) -> DiskCopy {
-        DiskCopy { disk: disk.cut_power(|_, _, _| false), frame: core.log_frame() + FRAMES_UNDER_WAY }
+    /// A copy of the disk of a core as it is now; nothing while the core starts, for then nobody knows what is on it.
+    pub fn take<C: Core>(core: &C, disk: &MemoryDisk) -> Option<DiskCopy> {
+        let frame = core.log_frame()? + FRAMES_UNDER_WAY;
+        Some(DiskCopy { disk: disk.cut_power(|_, _, _| false), frame })
     }
 }
 

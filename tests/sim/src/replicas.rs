@@ -358,8 +358,8 @@ impl Core for Replicas {
         self.damage.borrow().clone().or_else(outdone)
     }
 
-    fn log_frame(&self) -> u64 {
-        self.service.get().map_or(0, |service| service.engine.statistics().frame_durable)
+    fn log_frame(&self) -> Option<u64> {
+        self.service.get().map(|service| service.engine.statistics().frame_durable)
     }
 
     fn was_told_of(&self, other: cluster::Place, incarnation: u32) -> u64 {

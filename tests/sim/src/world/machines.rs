@@ -52,7 +52,7 @@ impl<C: Core> World<C> {
     pub fn copy_disks(&mut self, node: usize, for_ns: u64) {
         for index in self.slots_of(node) {
             let slot = &mut self.slots[index];
-            slot.copy = slot.core.as_ref().map(|core| DiskCopy::take(core, &slot.disk));
+            slot.copy = slot.core.as_ref().and_then(|core| DiskCopy::take(core, &slot.disk));
         }
         self.queue(for_ns, Event::PutBack { node });
     }
