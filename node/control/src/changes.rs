@@ -91,6 +91,10 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     ) -> Result<(), StepError> {
         let (partition, generation, kind) = (row.id, row.generation, MemberKind::Storage);
         let order = Order::Replace(ReplaceMember { partition, generation, lost: lost.member, to, kind });
+        if row.unmade.iter().any(|member| *member != lost.member) {
+            // The group may have no majority until that founder is made, and that is not done while it is held here.
+            self.leader_of(row).await?;
+        }
         let hold = self.hold(partition, None).ok_or_else(|| waiting(row, "its members are being changed"))?;
         self.carry_out(reign, row, &order, &hold).await
     }
