@@ -57,7 +57,7 @@ enum Doubt {
 }
 
 /// Sees to the members of a shard that their groups do not count, for as long as it is polled. Also has the groups that
-/// are led here do what makes such members needless, and replace those that are [missing](crate::missing).
+/// are led here do what makes such members needless, and replace those that are missing (`missing.rs`).
 pub async fn see_to_strangers<D: Disk, R: Runtime>(succession: &Rc<Succession<D, R>>) {
     let (mut turn, mut refused, mut forlorn) = (None, Vec::new(), Forlorn::default());
     let mut laggards = Laggards::default();
