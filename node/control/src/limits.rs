@@ -62,6 +62,9 @@ pub const COPY_SPARED_AGAIN_AFTER: Duration = Duration::from_secs(60);
 pub const FORLORN_ROUNDS: u64 = 5;
 /// A member that may have missed it for this long asks too.
 pub const FORLORN_AFTER: Duration = Duration::from_secs(30);
+/// A log replica that is not taken in after this time is given up. It may wait for a member that only another change would
+/// bring back.
+pub const STAND_IN_JOINS_WITHIN: Duration = Duration::from_secs(30);
 /// If a follower has lacked the same entries for this long, its leader asks whether it is there at all.
 pub const MISSING_AFTER: Duration = Duration::from_secs(30);
 /// Pause before the leader of a group is given the same order again; it doubles.

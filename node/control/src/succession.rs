@@ -19,7 +19,7 @@ mod taking_back;
 use crate::DropGuard;
 use crate::limits::{
     CHANGE_AGAIN_AFTER, CHANGE_AGAIN_AFTER_MAX, JOIN_ASKED_EVERY, JOIN_LOOK_PAUSE, JOIN_LOOK_PAUSE_MAX,
-    JOIN_SILENCE_MAX, NODE_AVOIDED_FOR, STAND_INS_AT_ONCE,
+    JOIN_SILENCE_MAX, NODE_AVOIDED_FOR, STAND_IN_JOINS_WITHIN, STAND_INS_AT_ONCE,
 };
 use crate::members::{CallError, Members};
 use crate::nodes::Nodes;
@@ -487,7 +487,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         number: u64,
     ) -> Result<(), String> {
         let (mut pause, mut heard_ns) = (JOIN_LOOK_PAUSE, self.runtime.now_ns());
-        let mut asked_ns = heard_ns;
+        let (began_ns, mut asked_ns) = (heard_ns, heard_ns);
         let is_log = seats.iter().any(|seat| seat.kind == MemberKind::Log);
         loop {
             let applied = partition.applied();
@@ -505,6 +505,9 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             if let Some(&node) = silent.filter(|_| now_ns - heard_ns >= JOIN_SILENCE_MAX.as_nanos() as u64) {
                 self.avoid(node);
                 return Err(format!("node {node} is away"));
+            }
+            if is_log && now_ns - began_ns >= STAND_IN_JOINS_WITHIN.as_nanos() as u64 {
+                return Err("the log replica is not taken in".to_owned());
             }
             if now_ns - asked_ns >= JOIN_ASKED_EVERY.as_nanos() as u64 {
                 asked_ns = now_ns;
