@@ -323,7 +323,11 @@ fn endpoint() -> io::Result<Endpoint> {
         .or_else(|_| socket(Domain::IPV4, (Ipv4Addr::UNSPECIFIED, 0).into()))?;
     let mut config = EndpointConfig::default();
     config.max_udp_payload_size(DATAGRAM_RECEIVED_BYTES_MAX).expect("at least 1200 bytes");
-    Endpoint::new(config, None, socket.into(), Arc::new(TokioRuntime))
+    #[cfg(unix)]
+    let socket = Arc::new(crate::socket::Socket::new(socket.into())?);
+    #[cfg(not(unix))]
+    let socket = quinn::Runtime::wrap_udp_socket(&TokioRuntime, socket.into())?;
+    Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
 }
 
 fn socket(domain: Domain, address: SocketAddr) -> io::Result<Socket> {

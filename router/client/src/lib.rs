@@ -81,6 +81,8 @@ mod router_seed;
 mod seeds;
 mod servers;
 mod shares;
+#[cfg(unix)]
+mod socket;
 mod statistics;
 mod tables;
 #[cfg(feature = "testing")]

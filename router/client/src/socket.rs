@@ -1,0 +1,166 @@
+//! The client's UDP socket, as quinn uses it.
+//!
+//! quinn's own socket for tokio makes two calls of the system too many for each request. It is told whenever a datagram has
+//! left, although it hardly ever waits for room. And it reads until it is told that nothing is there, although a batch that
+//! is not full says so already.
+
+use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use std::io::{self, ErrorKind, IoSliceMut};
+use std::net::{SocketAddr, UdpSocket};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
+/// A socket of which the runtime only hears that something has arrived.
+#[derive(Debug)]
+pub(crate) struct Socket {
+    watched: AsyncFd<UdpSocket>,
+    state: UdpSocketState,
+    /// Whether a datagram has found no room, and its connection has not begun to wait yet.
+    is_full: AtomicBool,
+}
+
+/// Lets one connection wait until the socket has room again.
+#[derive(Debug)]
+struct Room {
+    socket: Arc<Socket>,
+    /// A second descriptor of the socket, for as long as the connection waits.
+    awaited: Option<AsyncFd<UdpSocket>>,
+}
+
+#[expect(deprecated, reason = "unsound for types that change their descriptor, which a socket does not")]
+fn watch(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSocket>> {
+    AsyncFd::with_interest(socket, interest)
+}
+
+impl Socket {
+    /// Must be called in a runtime.
+    pub(crate) fn new(socket: UdpSocket) -> io::Result<Socket> {
+        // From here on no call of it blocks.
+        let state = UdpSocketState::new((&socket).into())?;
+        Ok(Socket { watched: watch(socket, Interest::READABLE)?, state, is_full: AtomicBool::new(false) })
+    }
+}
+
+impl AsyncUdpSocket for Socket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(Room { socket: self, awaited: None })
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        // Of all errors only the lack of room comes back. After any other one the datagram counts as lost.
+        let sent = self.state.send(self.watched.get_ref().into(), transmit);
+        sent.inspect_err(|_| self.is_full.store(true, Ordering::Relaxed))
+    }
+
+    fn poll_recv(
+        &self,
+        context: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        about: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            let mut readiness = ready!(self.watched.poll_read_ready(context))?;
+            match self.state.recv(self.watched.get_ref().into(), buffers, about) {
+                Ok(count) => {
+                    if count < buffers.len() {
+                        readiness.clear_ready();
+                    }
+                    return Poll::Ready(Ok(count));
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => readiness.clear_ready(),
+                Err(error) => return Poll::Ready(Err(error)),
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.watched.get_ref().local_addr()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.state.max_gso_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.state.gro_segments()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.state.may_fragment()
+    }
+}
+
+impl UdpPoller for Room {
+    fn poll_writable(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.awaited.is_none() && self.socket.is_full.swap(false, Ordering::Relaxed) {
+            let second = self.socket.watched.get_ref().try_clone();
+            let Ok(second) = second.and_then(|second| watch(second, Interest::WRITABLE)) else {
+                // Without a descriptor to spare, the connection tries again when others have had their turn.
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            };
+            self.awaited = Some(second);
+        }
+        if let Some(awaited) = &self.awaited {
+            ready!(awaited.poll_write_ready(context))?.retain_ready();
+            self.awaited = None;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::poll_fn;
+    use std::task::Waker;
+
+    fn socket() -> Arc<Socket> {
+        Arc::new(Socket::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap())
+    }
+
+    /// The first bytes of one batch of at most four datagrams.
+    async fn batch(socket: &Socket) -> Vec<u8> {
+        let (mut bytes, mut about) = ([[0; 8]; 4], [RecvMeta::default(); 4]);
+        let mut buffers = bytes.each_mut().map(|bytes| IoSliceMut::new(bytes));
+        let count = poll_fn(|context| socket.poll_recv(context, &mut buffers, &mut about)).await.unwrap();
+        buffers[..count].iter().map(|bytes| bytes[0]).collect()
+    }
+
+    #[tokio::test]
+    async fn nothing_stays_unread_behind_a_full_batch_or_one_that_is_not() {
+        let (from, to) = (socket(), socket());
+        let destination = to.local_addr().unwrap();
+        for count in [1, 4, 9, 3, 8, 1] {
+            let sent: Vec<u8> = (0..count).collect();
+            for contents in sent.chunks(1) {
+                let transmit =
+                    Transmit { destination, ecn: None, contents, segment_size: None, src_ip: None };
+                from.try_send(&transmit).unwrap();
+            }
+            let mut received = Vec::new();
+            while received.len() < sent.len() {
+                received.extend(batch(&to).await);
+            }
+            assert_eq!(received, sent);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_asks_the_runtime_for_room_only_after_there_was_none() {
+        let socket = socket();
+        let mut room = socket.clone().create_io_poller();
+        let context = &mut Context::from_waker(Waker::noop());
+        for _ in 0..2 {
+            assert!(room.as_mut().poll_writable(context).is_ready());
+            socket.is_full.store(true, Ordering::Relaxed);
+            assert!(room.as_mut().poll_writable(context).is_pending());
+            poll_fn(|context| room.as_mut().poll_writable(context)).await.unwrap();
+        }
+    }
+}
