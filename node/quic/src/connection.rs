@@ -242,16 +242,31 @@ impl Lane {
     /// # Errors
     /// The lane or its connection is closed.
     pub fn send(&self, frame: Bytes) -> Result<(), Closed> {
-        let connection = &self.state.connection;
+        self.send_with_next(frame)?;
+        self.flush();
+        Ok(())
+    }
+
+    /// Queues a whole frame that leaves with the next one that is [sent](Lane::send), or at [`Lane::flush`].
+    ///
+    /// # Errors
+    /// The lane or its connection is closed.
+    pub fn send_with_next(&self, frame: Bytes) -> Result<(), Closed> {
         if self.is_closed() {
             return Err(Closed);
         }
         self.state.outgoing_bytes.set(self.state.outgoing_bytes.get() + frame.len());
         self.state.outgoing.borrow_mut().push_back(frame);
-        count(&connection.work.counters.frames_sent, 1);
-        self.queue_write();
-        connection.work.add(connection);
+        count(&self.state.connection.work.counters.frames_sent, 1);
         Ok(())
+    }
+
+    /// Lets all frames leave that are queued.
+    pub fn flush(&self) {
+        if self.outgoing_bytes() > 0 {
+            self.queue_write();
+            self.state.connection.work.add(&self.state.connection);
+        }
     }
 
     /// Bytes queued and not yet handed to the connection.

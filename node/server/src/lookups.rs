@@ -20,11 +20,12 @@ use std::time::Duration;
 /// What keeps the map of a core.
 pub type CoreKeeper = Keeper<GlommioRuntime>;
 
-/// Sends answers. Those to look-ups that nobody waits for are kept back for a moment, and then all leave together. So a
-/// client whose requests go elsewhere is woken once for many of them.
+/// Sends answers. One to look-ups that nobody waits for leaves with the next answer on its lane, or after a moment. So a client
+/// is not woken for it while its write is under way, and once for many of them if its requests go elsewhere.
 #[derive(Default)]
 pub struct Answers {
-    unawaited: RefCell<Vec<(Lane, Bytes)>>,
+    /// The lane of each answer that was kept back lately.
+    unawaited: RefCell<Vec<Lane>>,
 }
 
 impl Answers {
@@ -34,9 +35,10 @@ impl Answers {
             let _ = lane.send(answer);
             return;
         }
+        let _ = lane.send_with_next(answer);
         let count = {
             let mut unawaited = self.unawaited.borrow_mut();
-            unawaited.push((lane.clone(), answer));
+            unawaited.push(lane.clone());
             unawaited.len()
         };
         if count == 1 {
@@ -51,9 +53,7 @@ impl Answers {
     }
 
     fn send_unawaited(&self) {
-        for (lane, answer) in self.unawaited.take() {
-            let _ = lane.send(answer);
-        }
+        self.unawaited.borrow_mut().drain(..).for_each(|lane| lane.flush());
     }
 }
 

@@ -74,7 +74,7 @@ fn whoever_holds_the_catalogue_answers_look_ups_and_counts_them() {
 }
 
 #[test]
-fn an_answer_that_nobody_waits_for_lets_others_go_first() {
+fn an_answer_that_nobody_waits_for_leaves_with_the_next_one_on_its_lane_or_a_moment_later() {
     let cluster = Cluster::new();
     let (node, port) = (cluster.start(""), cluster.port);
     cluster.ask(move |asker| async move {
@@ -82,10 +82,14 @@ fn an_answer_that_nobody_waits_for_lets_others_go_first() {
         knows(&asker, &lane, 0).await;
         let asked = vec![LookUp { table: "ports", sought: Sought::Nothing, key: b"" }];
         let question = LookUps { is_sure: false, asked };
+        let mut before = asker.begin(&lane, &question, LOOK_UPS_UNAWAITED_US);
+        asker.ask(&lane, &question).await;
+        assert!(before.try_recv().is_ok(), "it is there as soon as the next one is");
+        let (other, _) = asker.open(port, SERVER_NAME).await;
         // This machine may have been busy for as long as an answer is kept back.
         for _ in 0..100 {
             let mut later = asker.begin(&lane, &question, LOOK_UPS_UNAWAITED_US);
-            asker.ask(&lane, &question).await;
+            asker.ask(&other, &question).await;
             if later.try_recv().is_err() {
                 let answer = later.await.expect("it comes soon");
                 assert!(decode::<LookedUp>(&answer).is_ok());

@@ -217,7 +217,7 @@ impl Inner {
         let Manner { deadline, mut trace, .. } = manner;
         loop {
             let link = self.links.link(self.asked_at(request, &aim, &way.route));
-            self.look_up_beside(&link, &request.seeks(), &mut way, deadline);
+            self.look_up_beside(&link, Q::EFFECT, &request.seeks(), &mut way, deadline);
             let route = request.route(&way.route);
             let is_repeated = call.is_uncertain();
             let encode = |request_id, timeout_us| {

@@ -5,8 +5,8 @@
 //! refreshes the cache all the same. So servers have the same to do whatever the caches hold.
 //!
 //! If the core to which a request goes is a server, the look-up that leaves with the request goes there too. Then both travel
-//! in one datagram, as do the answers, and the client is woken once. If it is none, the look-up says that nobody waits, and the
-//! server lets the answer travel with later ones.
+//! in one datagram, as do the answers, and the client is woken once. If the request is a write, or that core is no server, the
+//! look-up says that nobody waits. Then the server lets the answer travel with a later one.
 
 use crate::ask::{Failure, exchange, microseconds_until, refusal};
 use crate::connection::LaneChoice;
@@ -15,7 +15,7 @@ use crate::links::{Link, Links};
 use crate::pending::lock;
 use crate::servers::Servers;
 use crate::statistics::Counters;
-use evenkeel_caller::{Answered, Outcome, RouteCache};
+use evenkeel_caller::{Answered, Effect, Outcome, RouteCache};
 use evenkeel_wire::message::{LOOK_UPS_UNAWAITED_US, LookUp, LookUps, LookedUp, Sought};
 use evenkeel_wire::{Frame, RefusalCode, decode, encode};
 use std::fmt::Display;
@@ -32,8 +32,8 @@ pub(crate) enum Asking<'a> {
     Usual,
     /// The same one, when it has heard of every table that there is.
     Surely,
-    /// The core at the other end of this link, to which the request goes; the client's server if that core is none.
-    Beside(&'a Arc<Link>),
+    /// The core at the other end of this link, to which a request of this kind goes; the client's server if that core is none.
+    Beside(&'a Arc<Link>, Effect),
     /// Another one than this, or than the client's, because what that one has said was of no use.
     Further(Option<&'a Arc<Link>>),
 }
@@ -66,7 +66,7 @@ struct Gathering {
     tables: String,
     /// All their keys.
     keys: Vec<u8>,
-    /// Whether the answer is wanted at once: somebody waits for it, or it comes together with that of a request.
+    /// Whether the answer is wanted at once: somebody waits for it, or it comes together with that of a read.
     is_urgent: bool,
     /// When the most patient of those who ask has no time left.
     deadline: Instant,
@@ -120,7 +120,9 @@ impl Lookups {
         }
         let (server, is_sure) = (self.servers.pick(asking), asking.is_sure());
         let is_urgent = match asking {
-            Asking::Beside(link) => server.as_ref().is_some_and(|server| Arc::ptr_eq(server, link)),
+            Asking::Beside(link, effect) => {
+                effect == Effect::Read && server.as_ref().is_some_and(|server| Arc::ptr_eq(server, link))
+            }
             Asking::Usual | Asking::Surely | Asking::Further(_) => true,
         };
         let mut gathering = lock(&self.gathering);

@@ -84,7 +84,7 @@ impl Servers {
         let own = known.first(|_| true)?;
         let server = match asking {
             Asking::Usual | Asking::Surely => own,
-            Asking::Beside(link) => {
+            Asking::Beside(link, _) => {
                 let is_there = known.servers.iter().any(|server| server.is_at(link) && !server.is_left());
                 if is_there && link.is_up() {
                     return Some(link.clone());

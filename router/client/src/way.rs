@@ -77,12 +77,13 @@ impl Inner {
     pub(crate) fn look_up_beside(
         &self,
         link: &Arc<Link>,
+        effect: Effect,
         seeks: &Seeks<'_>,
         way: &mut Way,
         deadline: Instant,
     ) {
         if mem::take(&mut way.owes_look_up) {
-            way.look_up = Some(self.lookups.ask(Asking::Beside(link), seeks.look_up(), deadline));
+            way.look_up = Some(self.lookups.ask(Asking::Beside(link, effect), seeks.look_up(), deadline));
         }
     }
 
@@ -100,7 +101,7 @@ impl Inner {
         }
         let mut way = self.first_way(&seeks, manner, &mut call).await?;
         let link = self.links.link(way.route.replicas.first());
-        self.look_up_beside(&link, &seeks, &mut way, manner.deadline);
+        self.look_up_beside(&link, Effect::Read, &seeks, &mut way, manner.deadline);
         Ok(way.route)
     }
 
