@@ -31,7 +31,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
 /// Codes with which the client closes connections, the same as the nodes'.
 const CLOSE_UNWANTED: VarInt = VarInt::from_u32(2);
@@ -248,7 +248,7 @@ impl Dialer {
                 return Err(failure);
             }
         };
-        tokio::spawn(watch(shared.0.clone(), small.clone()));
+        tokio::spawn(watch(shared.0.clone(), small.clone(), self.started));
         let in_flight = Semaphore::new(REQUESTS_IN_FLIGHT_MAX);
         Ok(Connection { shared, small, bulk, in_flight, greeting })
     }
@@ -299,15 +299,21 @@ async fn open_lane(shared: &Arc<Shared>) -> Result<Arc<Lane>, ConnectFailure> {
     Ok(lane)
 }
 
-/// Gives the connection up if the node owes answers and shows no sign of life. While nobody waits for any, this sleeps. Ends
-/// with the connection.
-async fn watch(shared: Arc<Shared>, lane: Arc<Lane>) {
+/// Gives the connection up if the node owes answers and shows no sign of life. While nobody waits for any, this only keeps it
+/// alive. Ends with the connection.
+async fn watch(shared: Arc<Shared>, lane: Arc<Lane>, started: Instant) {
     let received = || shared.quic.stats().udp_rx.datagrams;
+    // A live node acknowledges this, however long its answers take.
+    let ping = || lane.send(encode(&Ping {}, 0, 0)).unwrap_or_else(|error| shared.lose(&error));
     let (mut heard, mut silent) = (received(), 0);
     loop {
         if !shared.pending.is_waiting() {
             tokio::select! {
                 () = shared.pending.until_waiting() => (heard, silent) = (received(), 0),
+                () = sleep_until(next_keep_alive(started, Instant::now()).into()) => {
+                    ping();
+                    continue;
+                }
                 _ = shared.quic.closed() => return,
             }
         }
@@ -324,11 +330,14 @@ async fn watch(shared: Arc<Shared>, lane: Arc<Lane>) {
         if silent >= SILENT_TICKS_MAX {
             return shared.lose("the node shows no sign of life");
         }
-        // A live node acknowledges this, however long its answers take.
-        if let Err(error) = lane.send(encode(&Ping {}, 0, 0)) {
-            return shared.lose(&error);
-        }
+        ping();
     }
+}
+
+/// When idle connections break the silence next. All of one client do so at the same moment, so that it wakes up once for them.
+fn next_keep_alive(started: Instant, now: Instant) -> Instant {
+    let passed = now.saturating_duration_since(started).div_duration_f64(KEEP_ALIVE);
+    started + KEEP_ALIVE.mul_f64(passed.floor() + 1.0)
 }
 
 impl Connection {
@@ -377,7 +386,6 @@ pub(crate) fn quic_config(tls: Arc<rustls::ClientConfig>) -> Result<ClientConfig
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MS))))
-        .keep_alive_interval(Some(KEEP_ALIVE))
         .stream_receive_window(VarInt::from_u32(LANE_WINDOW_BYTES))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
         .send_window(CONNECTION_UNACKNOWLEDGED_BYTES_MAX)
@@ -397,6 +405,13 @@ mod tests {
     use crate::client::dialer;
     use crate::testing::Cluster;
     use std::net::UdpSocket;
+
+    #[test]
+    fn connections_that_fell_idle_at_different_moments_are_kept_alive_at_the_same() {
+        let started = Instant::now();
+        let next = |periods: f64| next_keep_alive(started, started + KEEP_ALIVE.mul_f64(periods)) - started;
+        assert_eq!([0.0, 7.1, 7.9, 8.0].map(next), [1, 8, 8, 9].map(|periods| periods * KEEP_ALIVE));
+    }
 
     #[tokio::test]
     async fn a_name_may_have_addresses_of_machines_that_are_away() {

@@ -40,7 +40,7 @@ pub const SILENT_TICKS_MAX: u32 = 5;
 /// Silence after which a connection is given up if nobody waits on it.
 pub const IDLE_TIMEOUT_MS: u32 = 10_000;
 /// How often the client breaks the silence.
-pub const KEEP_ALIVE: Duration = Duration::from_millis(2_500);
+pub const KEEP_ALIVE: Duration = Duration::from_secs(3);
 /// Round trip assumed before one has been measured; clients are near their cluster.
 pub const INITIAL_ROUND_TRIP: Duration = Duration::from_millis(50);
 /// First congestion window: what is sent to a node before it has answered anything.

@@ -3,6 +3,7 @@
 use crate::fake::{Action, Cluster, table_row};
 use crate::{item, key, plain, text, until};
 use evenkeel_client::Consistency;
+use evenkeel_client::limits::KEEP_ALIVE;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{Attributes, KeyValue, encode_item};
 use evenkeel_wire::Kind;
@@ -21,6 +22,16 @@ async fn a_write_is_sent_over_a_new_connection_if_the_old_one_was_lost_before() 
     assert_eq!(got, Ok(None));
     client.put("plain", item("a", 1)).await.unwrap();
     assert_eq!(cluster.seen(Kind::Put), 1);
+}
+
+#[tokio::test]
+async fn an_idle_connection_is_kept_alive_again_and_again() {
+    let (cluster, _client) = plain().await;
+    for _ in 0..2 {
+        let before = cluster.seen(Kind::Ping);
+        tokio::time::sleep(KEEP_ALIVE / 2).await;
+        until(|| cluster.seen(Kind::Ping) > before).await;
+    }
 }
 
 #[tokio::test]
