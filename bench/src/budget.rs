@@ -109,16 +109,10 @@ fn measure(
 ) -> Result<(Budget, Budget), BenchError> {
     let mut depths = Depths::prepare(directory, goals, arguments.rate, arguments.duration)?;
     let mut measure = |kind: Kind| {
-        Ok::<Budget, BenchError>(Budget {
-            kind,
-            disk: if kind == Kind::Put { depths.append()? } else { depths.read()? },
-            log: depths.engine(kind)?,
-            cores: match kind {
-                Kind::Get => vec![depths.core(kind)?, depths.two_cores()?],
-                _ => vec![depths.core(kind)?],
-            },
-            goals: depths.goals(kind)?,
-        })
+        let disk = if kind == Kind::Put { depths.append()? } else { depths.read()? };
+        let log = depths.engine(kind)?;
+        let (cores, goals) = depths.asked(kind)?;
+        Ok::<Budget, BenchError>(Budget { kind, disk, log, cores, goals })
     };
     Ok((measure(Kind::Put)?, measure(Kind::Get)?))
 }

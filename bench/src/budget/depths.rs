@@ -26,8 +26,10 @@ const FRAME_BYTES: usize = 4 << 10;
 const ENGINE_BYTES: u64 = 64 << 20;
 const READ_FROM_BYTES: u64 = 64 << 20;
 const GETS_MAX: u64 = 1 << 32;
-/// How long a load goes on before it counts; no longer than it counts.
-const WARM_UP_MAX: Duration = Duration::from_secs(1);
+/// How long one depth is asked before the next one has its turn.
+const TURN_MAX: Duration = Duration::from_secs(1);
+/// How long a turn goes on before it counts; no longer than it counts.
+const WARM_UP_MAX: Duration = Duration::from_millis(300);
 const IN_FLIGHT_MAX: u32 = 1024;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -163,39 +165,32 @@ impl Depths {
         }
     }
 
-    /// A core that only answers.
-    pub fn core(&self, kind: Kind) -> Result<Cost, BenchError> {
-        self.echoes(kind, "core: an echo over QUIC", &self.echo.target())
-    }
-
-    /// Two such cores, asked at once as for a get of the native client whose core serves no metadata.
-    pub fn two_cores(&self) -> Result<Cost, BenchError> {
+    /// What is asked over the network: the echoes, and the goals. They take turns, so that a slow moment of the machine meets
+    /// all of them.
+    pub fn asked(&self, kind: Kind) -> Result<(Vec<Cost>, Vec<Cost>), BenchError> {
+        let echo = self.echo.target();
+        // As for a get of the native client whose core serves no metadata.
         let pairs = EchoPairs { gets: self.echo.target(), look_ups: self.look_ups.target() };
-        self.echoes(Kind::Get, "core: a double echo, get and look-up", &pairs)
+        let mut all = vec![Asked::new("core: an echo over QUIC", &[], echoes(&echo))];
+        if kind == Kind::Get {
+            all.push(Asked::new("core: a double echo, get and look-up", &[], echoes(&pairs)));
+        }
+        let cores = all.len();
+        for goal in &self.goals {
+            all.push(Asked::new(&goal.name, &goal.servers, Box::new(|plan, watch| ask(goal, plan, watch))));
+        }
+        let turns = self.lasts.div_duration_f64(TURN_MAX).ceil().max(1.0);
+        let plan = self.turn(kind, self.lasts.div_f64(turns));
+        for _ in 0..turns as u64 {
+            all.iter_mut().try_for_each(|asked| asked.take_turn(&plan))?;
+        }
+        let mut costs: Vec<Cost> = all.iter().map(|asked| asked.cost(kind)).collect::<Result<_, _>>()?;
+        let goals = costs.split_off(cores);
+        Ok((costs, goals))
     }
 
-    fn echoes(&self, kind: Kind, name: &str, target: &impl Target) -> Result<Cost, BenchError> {
-        self.load(kind, name, &[], |plan, watch| {
-            evenkeel_load::run(target, plan, &AtomicBool::new(false), watch)
-                .map_err(BenchError::in_phase(PHASE))
-        })
-    }
-
-    /// All that is asked from outside.
-    pub fn goals(&self, kind: Kind) -> Result<Vec<Cost>, BenchError> {
-        let cost =
-            |goal: &Goal| self.load(kind, &goal.name, &goal.servers, |plan, watch| ask(goal, plan, watch));
-        self.goals.iter().map(cost).collect()
-    }
-
-    /// Measures a load.
-    fn load(
-        &self,
-        kind: Kind,
-        name: &str,
-        servers: &[PathBuf],
-        run: impl FnOnce(&Plan, &mut dyn FnMut(Interval)) -> Result<(), BenchError>,
-    ) -> Result<Cost, BenchError> {
+    /// The load of one turn.
+    fn turn(&self, kind: Kind, lasts: Duration) -> Plan {
         let (from_per_second, to_per_second) = (self.per_second, self.per_second);
         let pace = Pace::Open { from_per_second, to_per_second };
         let stretch = |lasts, is_measured| Stretch { lasts, pace, is_measured };
@@ -206,28 +201,58 @@ impl Depths {
             range_items_max: 1,
             batch_items: 1,
         };
-        let warm_up = stretch(self.lasts.min(WARM_UP_MAX), false);
-        let plan = plan(workload, vec![warm_up, stretch(self.lasts, true)], IN_FLIGHT_MAX);
-        let before = processor_time(servers);
-        let mut ended = 0;
-        let mut measured: Option<Interval> = None;
-        run(&plan, &mut |interval| {
-            ended += interval.ended();
+        plan(workload, vec![stretch(lasts.min(WARM_UP_MAX), false), stretch(lasts, true)], IN_FLIGHT_MAX)
+    }
+}
+
+/// Carries out a plan, and tells what has ended.
+type Load<'a> = Box<dyn Fn(&Plan, &mut dyn FnMut(Interval)) -> Result<(), BenchError> + 'a>;
+
+fn echoes(target: &impl Target) -> Load<'_> {
+    Box::new(|plan, watch| {
+        evenkeel_load::run(target, plan, &AtomicBool::new(false), watch).map_err(BenchError::in_phase(PHASE))
+    })
+}
+
+/// A depth that is asked over the network, and the sum of its turns.
+struct Asked<'a> {
+    name: &'a str,
+    servers: &'a [PathBuf],
+    load: Load<'a>,
+    measured: Interval,
+    /// All operations, those of warm-ups too, and the processor time that the servers have taken for them.
+    ended: u64,
+    servers_time: Option<Duration>,
+}
+
+impl<'a> Asked<'a> {
+    fn new(name: &'a str, servers: &'a [PathBuf], load: Load<'a>) -> Asked<'a> {
+        let measured = Interval::new(1, Duration::ZERO);
+        Asked { name, servers, load, measured, ended: 0, servers_time: Some(Duration::ZERO) }
+    }
+
+    fn take_turn(&mut self, plan: &Plan) -> Result<(), BenchError> {
+        let before = processor_time(self.servers);
+        (self.load)(plan, &mut |interval| {
+            self.ended += interval.ended();
             if interval.stretch > 0 {
-                measured.get_or_insert_with(|| Interval::new(interval.stretch, interval.from)).add(&interval);
+                self.measured.add(&interval);
             }
         })?;
-        let servers_time =
-            before.zip(processor_time(servers)).map(|(before, after)| after.saturating_sub(before));
-        let measured = measured.unwrap_or_else(|| Interval::new(1, Duration::ZERO));
-        check(&measured)?;
-        let step = results::Step::new(Some(self.per_second), &measured);
+        let taken = before.zip(processor_time(self.servers)).map(|(before, now)| now.saturating_sub(before));
+        self.servers_time = self.servers_time.zip(taken).map(|(sum, taken)| sum + taken);
+        Ok(())
+    }
+
+    fn cost(&self, kind: Kind) -> Result<Cost, BenchError> {
+        check(&self.measured)?;
+        let step = results::Step::new(None, &self.measured);
         let service = step.operations.get(&kind).map(|figures| figures.service).unwrap_or_default();
         Ok(Cost {
             client_us: Some(step.processor_us),
-            servers_us: servers_time.map(|time| time.as_secs_f64() * 1e6 / ended.max(1) as f64),
+            servers_us: self.servers_time.map(|time| time.as_secs_f64() * 1e6 / self.ended as f64),
             is_overloaded: step.is_overloaded,
-            ..Cost::below(name, service.p50_us, service.p99_us, service.p999_us)
+            ..Cost::below(self.name, service.p50_us, service.p99_us, service.p999_us)
         })
     }
 }
