@@ -63,7 +63,7 @@ struct Plan {
     items: u32,
     /// Operations a second, if that is not to be found out.
     per_second: Option<f64>,
-    /// How long clients go on before anything counts, while merges make up for the fill and the load at its most.
+    /// How long it takes until merges follow a new load. For so long nothing counts.
     settling: Duration,
     /// How long clients are looked at before a node is lost.
     before: Duration,
@@ -181,7 +181,11 @@ fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
     // Looks go on meanwhile, as they will later: what they take of the machine is not there for clients.
     let per_second = match plan.per_second {
         Some(per_second) => per_second,
-        None => runtime.block_on(traffic.saturate())? * SHARE_OF_MOST,
+        None => {
+            // At first puts only fill memory. What the cluster keeps up with shows when merges have to make room for them.
+            runtime.block_on(traffic.saturate(plan.settling))?;
+            runtime.block_on(traffic.saturate(plan.settling))? * SHARE_OF_MOST
+        }
     };
     drop(filled);
     println!("{per_second:.0} operations a second from now on");

@@ -7,6 +7,7 @@ use crate::generator::{Faults, Figures, Recording, Workload};
 use crate::plot::{self, Mark, Scale, Series, Span, Timeline};
 use crate::report::Aim;
 use serde::Serialize;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
@@ -176,9 +177,18 @@ fn periods(seen: &Seen, turn: f64) -> Vec<(String, Range<f64>)> {
         let end = |after: Option<f64>| after.map_or(f64::INFINITY, |after| loss.at_seconds + after);
         let (voters, copies) = (end(loss.voters_after_seconds), end(loss.copies_after_seconds));
         periods.push((format!("node {} lost, until three vote", loss.node), begins(loss)..voters));
-        periods.push((format!("node {} lost, copies are made", loss.node), voters..copies));
+        let copying = copying_begins(seen, voters..copies);
+        periods.push((format!("node {} lost, it is waited for", loss.node), voters..copying));
+        periods.push((format!("node {} lost, copies are made", loss.node), copying..copies));
     }
     periods
+}
+
+/// When copying began in this period, which is the time of the last look that found the fewest copies.
+fn copying_begins(seen: &Seen, period: Range<f64>) -> f64 {
+    let looks = seen.looks.iter().filter(|look| period.contains(&look.begun.as_secs_f64()));
+    let fewest = looks.min_by_key(|look| (look.groups.with_three_copies, Reverse(look.begun)));
+    fewest.map_or(period.start, |look| look.begun.as_secs_f64())
 }
 
 fn figures(recording: &Recording, kind: usize, period: &Range<f64>) -> Figures {
@@ -211,7 +221,7 @@ fn aims(seen: &Seen, recording: &Recording) -> Vec<Aim> {
             }
         }
     }
-    if let [(_, before), _, (_, copying), ..] = &periods(seen, turn)[..] {
+    if let [(_, before), _, _, (_, copying), ..] = &periods(seen, turn)[..] {
         for kind in [GET, PUT] {
             let (before, copying) = (figures(recording, kind, before), figures(recording, kind, copying));
             if before.successes > 0 && copying.successes > 0 {
@@ -325,6 +335,19 @@ mod tests {
         for text in told.into_iter().chain(["7 partitions"]) {
             assert!(said.contains(text), "{text} is not in {said}");
         }
+    }
+
+    #[test]
+    fn the_wait_for_a_lost_node_is_not_counted_as_copying() {
+        let (mut seen, _) = example();
+        let groups = seen.looks[0].groups;
+        for (second, with_three_copies) in [(36, 3), (52, 4), (50, 3), (48, 3), (60, 6)] {
+            let groups = Groups { with_three_copies, ..groups };
+            seen.looks.push(Look { begun: SECOND * second, ended: SECOND * second, groups });
+        }
+        let periods = periods(&seen, 1.0);
+        assert_eq!((periods[2].1.end, periods[3].1.start), (50.0, 50.0));
+        assert_eq!(periods[3].0, "node 1 lost, copies are made");
     }
 
     #[test]

@@ -36,9 +36,8 @@ const FILLERS: usize = 128;
 /// How long one of them is tried again while nodes have no room for it, and the pause between two tries.
 const ROOM_WITHIN: Duration = Duration::from_secs(60);
 const ROOM_PAUSE: Duration = Duration::from_millis(20);
-/// What is in flight while it is measured how much the cluster can do, and for how long.
+/// What is in flight while it is measured how much the cluster can do.
 const SATURATING: usize = 128;
-const SATURATED_FOR: Duration = Duration::from_secs(5);
 
 /// A client, and the items that it reads and writes.
 pub struct Traffic {
@@ -80,13 +79,13 @@ impl Traffic {
         Ok(traffic)
     }
 
-    /// Measures how many operations a second the cluster does at most.
+    /// Measures for so long how many operations a second the cluster does at most.
     ///
     /// # Errors
     /// If none succeeds.
-    pub async fn saturate(self: &Rc<Traffic>) -> Result<f64, BenchError> {
+    pub async fn saturate(self: &Rc<Traffic>, lasts: Duration) -> Result<f64, BenchError> {
         let slots = (0..SATURATING).map(|_| Closed(Rc::clone(self))).collect();
-        let measured = load::run(slots, Lasting::Time(SATURATED_FOR)).await;
+        let measured = load::run(slots, Lasting::Time(lasts)).await;
         match measured.successes {
             0 => Err(BenchError::Phase { phase: PHASE, reason: measured.first_fault.unwrap_or_default() }),
             _ => Ok(measured.per_second),
