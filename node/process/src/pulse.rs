@@ -4,7 +4,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A thread that has not beaten for this long stands still. Each beats once a second, whatever else it does.
+/// A thread that has not beaten for this long stands still. Each beats every few seconds, whatever else it does.
 const STANDS_STILL_AFTER: Duration = Duration::from_secs(30);
 
 /// When each thread has beaten last.

@@ -37,6 +37,8 @@ const NEW_EVERY: u64 = 11;
 const FOLLOWED_EVERY: u64 = 61;
 /// So long after everything was prepared, a refusal is a fault of the router, and not of somebody who has changed users.
 const FRESH: Duration = Duration::from_secs(60);
+/// How often the thread shows that it moves on.
+const BEAT_EVERY: Duration = Duration::from_secs(5);
 /// Pause between two looks where the names of routers lead.
 const ROUTERS_EVERY: Duration = Duration::from_secs(60);
 /// Pause between two looks for windows that are over.
@@ -147,7 +149,7 @@ impl Canary {
     async fn beat(&self) {
         loop {
             self.pulse.beat(0, Instant::now());
-            sleep(Duration::from_secs(1)).await;
+            sleep(BEAT_EVERY).await;
         }
     }
 
@@ -181,7 +183,7 @@ impl Canary {
                 let kind = Kind::of(number, self.routers.known().len());
                 self.lost(kind, format!("{UNDER_WAY_MAX} operations are under way already"));
             }
-            let pause = Duration::from_secs(1) / self.settings.borrow().canary.per_second;
+            let pause = self.settings.borrow().canary.pause();
             next = (next + pause).max(tokio::time::Instant::now());
         }
     }

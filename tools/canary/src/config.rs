@@ -10,9 +10,12 @@ use evenkeel_process::{AdminSection, Changes, ConfigError, LogFormat, Overrides,
 use http::Uri;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Requests a second that a canary may send. One that sends more is no canary but a load.
 const PER_SECOND_MAX: u32 = 100;
+/// From one request to the next, unless more are asked for. Five canaries then ask a cluster once a second.
+const USUAL_PAUSE: Duration = Duration::from_secs(5);
 /// Characters of a canary's name, which stands in keys of items.
 const NAME_CHARACTERS_MAX: usize = 200;
 
@@ -52,9 +55,9 @@ pub struct CanarySection {
     /// Authorities that the API's certificate must come from; by default `tls.ca`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authorities: Option<PathBuf>,
-    /// Requests a second, for all routers together.
-    #[serde(default = "per_second_default")]
-    pub per_second: u32,
+    /// Requests a second, for all routers together; without it there is one in five seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub per_second: Option<u32>,
     /// Where windows wait that the cluster could not be told of; without it they wait in memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub untold: Option<PathBuf>,
@@ -103,8 +106,11 @@ pub struct AuthenticationSection {
     pub key_file: Option<PathBuf>,
 }
 
-fn per_second_default() -> u32 {
-    1
+impl CanarySection {
+    /// The time from one request to the next.
+    pub(crate) fn pause(&self) -> Duration {
+        self.per_second.map_or(USUAL_PAUSE, |per_second| Duration::from_secs(1) / per_second)
+    }
 }
 
 impl CanaryConfig {
@@ -130,7 +136,7 @@ impl CanaryConfig {
     /// For a canary inside another program: by the file of a native client, without an admin endpoint and alarms.
     pub fn inside(client: &ClientFile, name: &str, endpoints: Vec<String>, per_second: u32) -> CanaryConfig {
         let ClientFile { seeds, cluster, key_file, tls, .. } = client.clone();
-        let name = Some(name.to_owned());
+        let (name, per_second) = (Some(name.to_owned()), Some(per_second));
         CanaryConfig {
             log: LogFormat::default(),
             canary: CanarySection { name, endpoints, authorities: None, per_second, untold: None },
@@ -153,7 +159,7 @@ impl CanaryConfig {
             return fault("canary.name", format!("must have 1 to {NAME_CHARACTERS_MAX} characters"));
         }
         self.endpoints()?;
-        if !(1..=PER_SECOND_MAX).contains(per_second) {
+        if per_second.is_some_and(|per_second| !(1..=PER_SECOND_MAX).contains(&per_second)) {
             return fault("canary.per_second", format!("must be between 1 and {PER_SECOND_MAX}"));
         }
         if let Some(watched) = self.alarms.watch.iter().find(|watched| !is_place(watched)) {
@@ -250,7 +256,7 @@ mod tests {
     #[test]
     fn a_good_file_is_read_with_defaults_and_paths_relative_to_it() {
         let config = load(GOOD).unwrap();
-        assert_eq!((config.canary.per_second, config.cluster_id().unwrap()), (1, None));
+        assert_eq!((config.canary.pause(), config.cluster_id().unwrap()), (USUAL_PAUSE, None));
         assert_eq!(config.endpoints().unwrap()[0].to_string(), "https://db.example:8000");
         assert!(config.authentication.key_file.unwrap().is_absolute() && config.tls.ca.is_absolute());
     }
@@ -259,7 +265,7 @@ mod tests {
     fn exactly_the_live_keys_are_taken_over() {
         let mut config = load(GOOD).unwrap();
         let mut new = config.clone();
-        new.canary.per_second = 10;
+        new.canary.per_second = Some(10);
         new.canary.name = Some("other".to_owned());
         new.alarms = AlarmsSection {
             watch: Vec::new(),
@@ -272,6 +278,7 @@ mod tests {
             section.keys.iter().filter(|key| key.is_live).map(|key| section.path(key.name))
         });
         let changes = config.take_over(&new).unwrap();
+        assert_eq!(config.canary.pause(), Duration::from_millis(100));
         assert_eq!(
             (changes.taken, changes.waiting),
             (live.collect::<Vec<_>>(), vec!["canary.name".to_owned()])

@@ -53,8 +53,13 @@ const CANARY: &[Key] = &[
         "Authorities that the API's certificate must come from: a PEM file, relative to this file. Without it that is \
          `tls.ca`.",
     ),
-    Key::usually("per_second", Takes::Number, "1", "Requests a second, for all routers together: 1 to 100.")
-        .live(),
+    Key::optional(
+        "per_second",
+        Takes::Number,
+        "1",
+        "Requests a second, for all routers together: 1 to 100. Without it there is one in five seconds.",
+    )
+    .live(),
     Key::optional(
         "untold",
         Takes::Text,

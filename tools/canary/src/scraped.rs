@@ -15,7 +15,13 @@ pub(crate) struct Sample {
 impl Samples {
     /// Reads the text of `/metrics`. Lines that are no samples are left out.
     pub fn parse(text: &str) -> Samples {
-        Samples(text.lines().filter(|line| !line.starts_with('#')).filter_map(sample).collect())
+        Samples::parse_some(text, |_| true)
+    }
+
+    /// The same, of those metrics that are wanted.
+    pub(crate) fn parse_some(text: &str, is_wanted: impl Fn(&str) -> bool) -> Samples {
+        let lines = text.lines().filter(|line| !line.starts_with('#'));
+        Samples(lines.filter_map(|line| sample(line, &is_wanted)).collect())
     }
 
     /// The sum of a metric over all series with these labels; 0 if there is none.
@@ -38,9 +44,8 @@ impl Samples {
         self.0.push(Sample { metric: metric.to_owned(), labels: owned(labels).collect(), value });
     }
 
-    /// The series of those metrics that are wanted, with further labels, as Prometheus gives them to all that it collects.
-    pub(crate) fn labelled(mut self, more: &[(&str, &str)], is_wanted: impl Fn(&str) -> bool) -> Samples {
-        self.0.retain(|sample| is_wanted(&sample.metric));
+    /// The series with further labels, as Prometheus gives them to all that it collects.
+    pub(crate) fn labelled(mut self, more: &[(&str, &str)]) -> Samples {
         for Sample { labels, .. } in &mut self.0 {
             labels.extend(owned(more));
         }
@@ -57,9 +62,9 @@ fn owned(labels: &[(&str, &str)]) -> impl Iterator<Item = (String, String)> {
     labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
 }
 
-/// Reads `name{label="value"} 1.5`.
-fn sample(line: &str) -> Option<Sample> {
-    let (metric, rest) = line.split_at(line.find(['{', ' '])?);
+/// Reads `name{label="value"} 1.5`, if the name is wanted.
+fn sample(line: &str, is_wanted: impl Fn(&str) -> bool) -> Option<Sample> {
+    let (metric, rest) = Some(line.split_at(line.find(['{', ' '])?)).filter(|(name, _)| is_wanted(name))?;
     let (labels, rest) = match rest.strip_prefix('{') {
         Some(rest) => labels(rest)?,
         None => (Vec::new(), rest),

@@ -1,5 +1,6 @@
 //! The admin endpoints of the processes on this machine.
 
+use crate::alarms::is_looked_at;
 use crate::cluster;
 use crate::config::AlarmsSection;
 use crate::scraped::Samples;
@@ -53,7 +54,7 @@ impl Watched {
                 seen.push(up);
             }
             match found {
-                Ok(samples) => seen.push(samples.labelled(&labels, |metric| !cluster::tells(metric))),
+                Ok(samples) => seen.push(samples.labelled(&labels)),
                 Err(reason) => {
                     if were_silent.get(place) != Some(&reason) {
                         tracing::warn!("{place} shows no metrics: {reason}");
@@ -71,6 +72,11 @@ impl Watched {
     }
 }
 
+/// Whether a metric of an endpoint is of any use. Most are not.
+fn is_wanted(metric: &str) -> bool {
+    metric == OF_NODES || is_looked_at(metric) && !cluster::tells(metric)
+}
+
 async fn scrape(place: &str, settings: &AlarmsSection) -> Result<Samples, String> {
     let mut request = Request::get(format!("http://{place}/metrics"));
     if let Some(file) = &settings.pass_file {
@@ -79,7 +85,9 @@ async fn scrape(place: &str, settings: &AlarmsSection) -> Result<Samples, String
     }
     let request = request.body(Full::new(Bytes::new())).map_err(|error| error.to_string())?;
     match web::ask(request, ANSWERED_WITHIN).await? {
-        (status, text) if status.is_success() => Ok(Samples::parse(&String::from_utf8_lossy(&text))),
+        (status, text) if status.is_success() => {
+            Ok(Samples::parse_some(&String::from_utf8_lossy(&text), is_wanted))
+        }
         (status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), said) => {
             let refusal = web::refusal(status, &said);
             Err(format!(
@@ -116,7 +124,8 @@ mod tests {
         let watch = vec![format!("127.0.0.1:{port}")];
         let settings = AlarmsSection { watch, pass_file: Some(pass_file), ..AlarmsSection::default() };
         let mut watched = Watched::default();
-        let text = "evenkeel_partitions 3\nevenkeel_ready 1\nevenkeel_cluster_nodes{life=\"up\"} 0\n";
+        let text =
+            "evenkeel_partitions 3\nevenkeel_ready 1\nevenkeel_cluster_nodes{life=\"up\"} 0\nother 1\n";
         let serve = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             let head = testing::head(&mut stream).await;
@@ -132,6 +141,7 @@ mod tests {
             (2, 1.0, 1.0)
         );
         assert!(!seen[1].has("evenkeel_cluster_nodes"), "that is for the cluster to say");
+        assert!(!seen[1].has("other"), "no alarm looks at it");
         drop(listener);
         let seen = watched.ask(&settings, "db1", false).await;
         assert!(seen.len() == 1 && seen[0].has("up") && seen[0].sum("up", &labels) == 0.0);

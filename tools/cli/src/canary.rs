@@ -9,6 +9,7 @@ use evenkeel_process::{Changes, ConfigError, Overrides, Pulse, Remark, Status};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 /// Arguments of `evenkeel canary`.
 #[derive(Args)]
@@ -33,6 +34,8 @@ pub fn run(arguments: &CanaryArguments) -> Result<(), ServingError> {
 impl Server for CanaryHandle {
     type Config = CanaryConfig;
     const WAITS_UNTIL: &'static str = "its files are read";
+    // It usually asks no more often.
+    const LOOK_EVERY: Duration = Duration::from_secs(5);
 
     fn load(file: &Path, overrides: &Overrides) -> Result<CanaryConfig, ConfigError> {
         CanaryConfig::load_with(file, overrides)

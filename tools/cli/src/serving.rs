@@ -23,15 +23,14 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 pub use users::Cluster;
 
-/// Interval between checks whether the server can do its work.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-
 /// What a process does with such a server.
 pub trait Server: Sized + Send + 'static {
     /// What its file says.
     type Config: Send + 'static;
     /// What its start waits for.
     const WAITS_UNTIL: &'static str;
+    /// Interval between checks whether it can do its work.
+    const LOOK_EVERY: Duration = Duration::from_secs(1);
 
     /// Reads its file, and checks it.
     fn load(file: &Path, overrides: &Overrides) -> Result<Self::Config, ConfigError>;
@@ -132,7 +131,7 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
             // What is fatal was said at the start.
             doctor::warn(&needs, |finding| !finding.is_fatal());
         }
-        let mut look = tokio::time::interval(LOOK_EVERY);
+        let mut look = tokio::time::interval(S::LOOK_EVERY);
         loop {
             tokio::select! {
                 () = signals.received() => break,

@@ -3,6 +3,7 @@
 //! What is seen, and when, comes as arguments. Numbers are made of series as Prometheus makes them, so that both call
 //! somebody for the same reasons.
 
+use super::ALARMS;
 use super::alarm::{Alarm, How, Over, Term, Value};
 use crate::scraped::{Sample, Samples};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -157,6 +158,11 @@ impl Evaluator {
     }
 }
 
+/// Whether any of the [`ALARMS`] looks at a metric.
+pub fn is_looked_at(metric: &str) -> bool {
+    ALARMS.iter().flat_map(terms).any(|term| term.metric == metric)
+}
+
 fn terms(alarm: &'static Alarm) -> impl Iterator<Item = &'static Term> {
     [Some(alarm.value), alarm.per].into_iter().flatten().flat_map(|value| value.terms)
 }
@@ -283,7 +289,6 @@ impl Series {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarms::ALARMS;
 
     const LOOK_S: u64 = 30;
 
