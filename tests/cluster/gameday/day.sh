@@ -27,23 +27,29 @@ own_disk() {
 
 # used: the processor time of all processes of the cluster so far, all their threads included, in ticks.
 used() {
-    local process sum=0 fields
-    for process in $(pgrep --exact evenkeel); do
-        # Numbers begin behind the name.
-        read -ra fields < <(sed 's/.*) //' "/proc/$process/stat")
-        sum=$((sum + fields[11] + fields[12]))
+    local host process sum=0 fields
+    for host in "${machines[@]}"; do
+        for process in $(pgrep --exact evenkeel --ns "$(cat "$WORK/$host.process")" --nslist pid); do
+            # Numbers begin behind the name.
+            read -ra fields < <(sed 's/.*) //' "/proc/$process/stat")
+            sum=$((sum + fields[11] + fields[12]))
+        done
     done
     echo "$sum"
 }
 
-# idle: what the cluster uses while nobody asks, in per cent of a core, over a minute of an hour.
+# idle: what the cluster uses while nobody asks, in per cent of a core, over a minute of an hour; and what the yardstick
+# uses meanwhile, in nanoseconds.
 idle() {
-    local before
-    sleep 20
-    before=$(used)
+    local before threads
+    # Those of its nodes, which never end.
+    mapfile -t threads < <(grep -l '^node[0-9]' "/proc/$yardstick/task/"*/comm | sed 's/comm$/schedstat/')
+    before="$(used) $(awk '{ sum += $1 } END { printf "%.0f", sum }' "${threads[@]}")"
     sleep "$minutes"
-    awk -v ticks="$(($(used) - before))" -v a_second="$(getconf CLK_TCK)" -v seconds="$minutes" \
-        'BEGIN { printf "%.3f\n", 100 * ticks / a_second / seconds }'
+    awk -v before="$before" -v ticks="$(used)" -v a_second="$(getconf CLK_TCK)" -v seconds="$minutes" '
+        { sum += $1 }
+        END { split(before, was); printf "%.3f %.0f\n", 100 * (ticks - was[1]) / a_second / seconds, sum - was[2] }' \
+        "${threads[@]}"
 }
 
 # canaries DEED: does something with the service of each.
@@ -91,15 +97,22 @@ END
 fi
 sed -i '/^\[commands\]/r commands.toml' evenkeel-cluster/machines.toml
 
+# What a wake-up costs changes from minute to minute, by more than the price of canaries. So another idle cluster runs beside
+# this one, and what was used without canaries is scaled by what that one has used in both periods.
+evenkeel dev --data "$WORK/yardstick" --port 0 >/dev/null 2>&1 &
+yardstick=$!
 # A new cluster has other things to do, too: it shares its copies evenly. So the median of five rounds counts.
 for _ in 1 2 3 4 5; do
     canaries stop
+    sleep 5
     without=$(idle)
     canaries start
-    with=$(idle)
-    awk -v with="$with" -v without="$without" 'BEGIN { printf "%.3f %s %s\n", with - without, without, with }' \
-        >>rounds
+    # Half a minute after its start a canary connects to the nodes, and reads what has happened in the last weeks.
+    sleep 35
+    echo "$without $(idle)" | awk '{ scaled = $1 * $4 / $2; printf "%.3f %.3f %s\n", $3 - scaled, scaled, $3 }' >>rounds
 done
+kill "$yardstick"
+wait "$yardstick"
 read -r price without with < <(sort --numeric-sort rounds | sed -n 3p)
 echo "five canaries cost $price % of a core: idle, the cluster uses $without % without them, and $with % with them" |
     tee "$OUT/price"
