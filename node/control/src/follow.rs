@@ -3,6 +3,7 @@
 use super::{Control, ControlError, StepError};
 use crate::catalogue::Reign;
 use crate::limits::GROUPS_AT_ONCE;
+use crate::placement::NodeView;
 use crate::reports::lists;
 use crate::together::all;
 use evenkeel_host::{Disk, Runtime};
@@ -52,8 +53,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let Some(row) = row.filter(|row| !lists(row, seats) && is_newer(seats, &row.replicas)) else {
             return Ok(());
         };
-        let life = |node| Some(self.reports.node(node, self.parts.runtime.now_ns())?.life);
-        self.survey.note_members(&row, seats, life, self.now_ms());
+        let node = |id| self.reports.node(id, self.parts.runtime.now_ns()).map(NodeView::from);
+        self.survey.note_members(&row, seats, node, self.now_ms());
         let is_member = |member: &_| seats.iter().any(|seat| seat.member == *member);
         let unmade = row.unmade.iter().copied().filter(is_member).collect();
         let row = PartitionRow { replicas: seats.to_vec(), unmade, ..row };

@@ -61,18 +61,20 @@ impl Survey {
         &self,
         row: &PartitionRow,
         seats: &[Seat],
-        life: impl Fn(NodeId) -> Option<NodeLife>,
+        node: impl Fn(NodeId) -> Option<NodeView>,
         now_ms: u64,
     ) {
         let mut formers = self.formers.borrow_mut();
-        if seats.iter().all(|seat| seat.kind == MemberKind::Storage) {
+        let Some(log) = seats.iter().find(|seat| seat.kind == MemberKind::Log) else {
             formers.remove(&row.id);
             return;
-        }
-        let lost = row.replicas.iter().find(|seat| !seats.contains(seat));
+        };
+        // The row may have missed a move too. A log replica stands in for a member of its own zone.
+        let zone = |seat: &Seat| node(seat.place.node).map(|node| node.zone);
+        let lost = row.replicas.iter().find(|seat| !seats.contains(seat) && zone(seat) == zone(log));
         if let Some(lost) = lost.filter(|lost| lost.kind == MemberKind::Storage) {
             formers.insert(row.id, Former { place: Some(lost.place), lost_ms: now_ms });
-            match life(lost.place.node) {
+            match node(lost.place.node).map(|node| node.life) {
                 Some(NodeLife::Up) => self.ailing.borrow_mut().note(lost.place.node, now_ms),
                 Some(NodeLife::Suspect) => self.ailing.borrow_mut().note_stop(lost.place.node, now_ms),
                 _ => {}
@@ -221,6 +223,20 @@ mod tests {
         PartitionRow { id: PartitionId(7), ..PartitionRow::catalogue(seats) }
     }
 
+    fn up(id: NodeId, zone: u32) -> Option<NodeView> {
+        Some(NodeView { id, zone: zone.to_string(), shards: Vec::new(), life: NodeLife::Up, since_ms: 0 })
+    }
+
+    #[test]
+    fn a_copy_that_has_moved_is_not_taken_for_the_one_that_is_lost() {
+        let survey = Survey::default();
+        let copies = [1, 2, 3].map(|id| seat(id, id, MemberKind::Storage));
+        let (moved, log) = (seat(4, 4, MemberKind::Storage), seat(5, 5, MemberKind::Log));
+        survey.note_members(&row(copies.to_vec()), &[moved, log, copies[2]], |id| up(id, id.0 % 3), 1000);
+        let former = survey.former(&row(vec![moved, log, copies[2]]), 2000);
+        assert_eq!(former, Some(Former { place: Some(copies[1].place), lost_ms: 1000 }));
+    }
+
     #[test]
     fn the_place_of_a_lost_copy_is_known_until_there_is_another_one() {
         let survey = Survey::default();
@@ -231,7 +247,7 @@ mod tests {
         let copies = [1, 2, 3].map(|id| seat(id, id, MemberKind::Storage));
         let with = |third| vec![copies[0], copies[1], third];
         let (log, moved) = (seat(4, 4, MemberKind::Log), seat(5, 5, MemberKind::Log));
-        let up = |_| Some(NodeLife::Up);
+        let up = |id: NodeId| up(id, id.0.min(3));
         survey.note_members(&row(copies.to_vec()), &with(log), up, 1000);
         assert_eq!(former(), Some((Some(3), 1000)));
         survey.note_members(&row(with(log)), &with(moved), up, 2000);
