@@ -6,11 +6,12 @@ use crate::catalogue::Reign;
 use crate::indexes::table_of;
 use crate::limits::PARTITIONS_AT_CREATION_MAX;
 use crate::members::CallError;
+use crate::placement::NodeView;
 use crate::together::all;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::duties::Role;
 use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus};
-use evenkeel_model::{MemberId, TableId};
+use evenkeel_model::{MemberId, NodeLife, TableId};
 use std::rc::Rc;
 
 impl<D: Disk, R: Runtime> Control<D, R> {
@@ -56,15 +57,21 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Whether a new group will never have a majority, given why these members of it were not made. One is lost if its
-    /// node is gone for good. So is one that its shard refuses, because it may have forgotten it: the shard is whole
-    /// again only when the table is made, or laid out under numbers that it cannot have forgotten. Beside one of these,
-    /// a node that is away is not waited for: it may never come back.
+    /// node is gone for good, or is given up for another one of its zone. So is one that its shard refuses, because it may
+    /// have forgotten it: the shard is whole again only when the table is made, or laid out under numbers that it cannot
+    /// have forgotten. Beside one of these, a node that is away is not waited for: it may never come back.
     pub(super) async fn is_lost(
         &self,
         row: &PartitionRow,
         left: &[(MemberId, StepError)],
     ) -> Result<bool, ControlError> {
-        let gone = self.gone().await?;
+        let mut gone = self.gone().await?;
+        let (nodes, given_up) = (self.node_views(), self.given_up());
+        let has_heir = |lost: &&NodeView| {
+            given_up.contains(&lost.id)
+                && nodes.iter().any(|node| node.zone == lost.zone && node.life == NodeLife::Up)
+        };
+        gone.extend(nodes.iter().filter(has_heir).map(|lost| lost.id));
         let is_gone = |member: MemberId| {
             row.replicas.iter().any(|seat| seat.member == member && gone.contains(&seat.place.node))
         };

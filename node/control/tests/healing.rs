@@ -265,6 +265,19 @@ fn a_table_that_loses_nodes_before_it_is_made_is_laid_out_again() {
 }
 
 #[test]
+fn a_new_table_waits_no_longer_for_lost_nodes_than_an_old_one() {
+    let mut cluster = Cluster::new(6, 3);
+    cluster.pass(3 * SECOND);
+    cluster.kill(5);
+    cluster.kill(6);
+    cluster.create_table("orders");
+    assert!(groups(&cluster).len() < 7, "some group has members on both");
+    let is_there = |seat: &Seat| is_copy(seat) && ![5, 6].contains(&seat.place.node.0);
+    let is_made = |cluster: &Cluster| all(cluster, 5, is_there) && !cluster.has_row(PartitionId(2));
+    assert!(cluster.until(REPLACE_AFTER + PATIENCE, is_made).is_some(), "{:?}", groups(&cluster));
+}
+
+#[test]
 fn a_group_that_nobody_writes_to_soon_needs_no_member_that_was_replaced() {
     let mut cluster = with_table();
     cluster.kill(6);
