@@ -6,7 +6,7 @@
 //! the log here holds, this core falls silent towards everybody, and its process ends.
 //!
 //! These facts are written down with a flip of the page file: at most a minute after they have changed, and at once
-//! when a core falls silent.
+//! when a core falls silent or has started again.
 
 use crate::bytes::{Reader, Writer};
 use evenkeel_model::{NodeId, Place, ShardId};
@@ -120,8 +120,9 @@ impl Witness {
         if let Some(known) = other.known.filter(|known| known.frame >= end.frame) {
             return (known != end).then_some(LogWord::Answer { run: end.run, known: Some(known) });
         }
-        other.known = Some(end);
-        self.write_by = self.write_by.min(now.after(WRITTEN_AFTER_NS));
+        // A log forgets old runs. If no run here lasted for a minute, one of these would stay written down.
+        let has_started = other.known.replace(end).is_some_and(|known| known.run != end.run);
+        self.write_by = self.write_by.min(if has_started { now } else { now.after(WRITTEN_AFTER_NS) });
         None
     }
 
@@ -234,5 +235,18 @@ mod tests {
         assert_eq!(next.answer(0, 6), LogWord::Answer { run: 6, known: Some(end) });
         next.write_soon();
         assert_eq!(next.memo(NOW), Some(memo));
+    }
+
+    #[test]
+    fn the_next_run_of_a_core_is_written_down_at_once() {
+        let mut witness = Witness::new(7, true, &[]);
+        witness.meet(place(2));
+        witness.memo(NOW);
+        let mut is_written = |run, frame| {
+            witness.note(0, LogEnd { run, frame }, NOW);
+            witness.memo(NOW).is_some()
+        };
+        let found = [is_written(5, 9), is_written(5, 10), is_written(6, 11), is_written(6, 12)];
+        assert_eq!(found, [false, false, true, false]);
     }
 }
