@@ -22,6 +22,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 /// A page filled to less than its size divided by this is joined with the next one.
 const UNDERFULL_PART: usize = 4;
+/// For each byte of gathered items that is moved, at least so many have been written.
+const PASSED_TO_MOVED: usize = 8;
 
 /// An unchanged subtree: a page, and the range of keys that it covers.
 #[derive(Clone, Debug)]
@@ -141,13 +143,17 @@ impl Items {
         })
     }
 
+    /// Forgets the first items. The others move to the front only when that is little work beside what has passed: some
+    /// processors take ten times as long to move bytes by about a page as to copy them.
     fn drop_first(&mut self, count: usize) {
-        let end = self.places.get(count).map_or(self.bytes.len(), |&(at, ..)| at);
-        self.bytes.drain(..end);
         for (_, key_bytes, image_bytes) in self.places.drain(..count) {
             self.cost -= item_cost(key_bytes, image_bytes);
         }
-        self.places.iter_mut().for_each(|(at, ..)| *at -= end);
+        let passed = self.places.first().map_or(self.bytes.len(), |&(at, ..)| at);
+        if passed >= PASSED_TO_MOVED * (self.bytes.len() - passed) {
+            self.bytes.drain(..passed);
+            self.places.iter_mut().for_each(|(at, ..)| *at -= passed);
+        }
     }
 }
 
