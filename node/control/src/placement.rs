@@ -68,6 +68,7 @@ pub fn plan(view: &View, limits: &PlacementLimits) -> Plan {
         waiting: BTreeMap::new(),
     };
     planner.repair();
+    planner.relieve();
     planner.even_out();
     planner.spread_leads();
     let waiting = |(reason, (partitions, example)): (Reason, (u64, PartitionId))| Waiting {

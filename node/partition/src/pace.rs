@@ -2,7 +2,7 @@
 //!
 //! Copies of all partitions take turns, one piece a turn. How late a core wakes up is how long its requests wait. So
 //! the pauses between turns get longer as soon as the core wakes up late, and shorter while it has little to do. Even
-//! the longest pause lets a core copy some 18 MB a second.
+//! the longest pause lets a core copy some 16 MB a second.
 //!
 //! A copy for which the disk has no room gives its pages back, and then there seems to be room again. So the core
 //! remembers it for a while: otherwise the same copy would be begun here again and again.
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Shortest time between two turns.
 const PAUSE_NS_MIN: u64 = 200_000;
 /// Longest time between two turns.
-const PAUSE_NS_MAX: u64 = 7_000_000;
+const PAUSE_NS_MAX: u64 = 8_000_000;
 /// A core that wakes up later than this has requests waiting.
 const LATE_NS: u64 = 300_000;
 /// A core is full for so long after a copy has found no room. Another node is chosen within seconds; if there is none,

@@ -1,12 +1,52 @@
-//! Has members on other nodes lead where a node leads much more than others, or is drained.
+//! Has members on other nodes lead where a node leads much more than others, is drained, or takes in many copies.
 
 use super::Planner;
-use super::ledger::{Group, Ledger, Standing, lead_shares};
+use super::ledger::{Account, Group, Ledger, Standing, lead_shares};
 use super::scales::{Offer, Offers};
 use super::view::{GroupView, Step};
 use evenkeel_model::{MemberKind, PartitionId};
 
+/// Nodes are relieved only if they are at most one in so many. Then the others lead a third more at most.
+const RELIEVED_PART: usize = 4;
+
 impl Planner<'_> {
+    /// Has others lead in the place of nodes that take in as many copies as they may. Reads go to the leader and a write
+    /// needs only two members, so no client waits for such a node then.
+    pub(super) fn relieve(&mut self) {
+        let up = || self.ledger.accounts.iter().filter(|account| account.standing == Standing::Up);
+        let strained = up().filter(|account| self.is_strained(account)).count();
+        if strained == 0 || strained * RELIEVED_PART > up().count() {
+            return;
+        }
+        for (at, view) in self.view.groups.iter().enumerate() {
+            if self.is_taken[at] || view.id == PartitionId::CATALOGUE {
+                continue;
+            }
+            let Ok(group) = self.ledger.group(view) else { continue };
+            let is_strained = |seat: usize| self.is_strained(&self.ledger.accounts[group.nodes[seat]]);
+            let Some(leader) = group.leader(&self.ledger).filter(|&leader| is_strained(leader)) else {
+                continue;
+            };
+            let share = lead_shares(&self.ledger.burden(view));
+            let cost = |heir: usize| self.ledger.leads.cost(group.nodes[heir], &share);
+            let ready = heirs(&self.ledger, &group, leader).filter(|&heir| self.may_lead_more(&group, heir));
+            let heir = ready.min_by(|&one, &other| cost(one).total_cmp(&cost(other)));
+            if let Some(step) = heir.and_then(|heir| self.lead(&group, leader, heir)) {
+                self.take(at, step);
+            }
+        }
+    }
+
+    fn is_strained(&self, account: &Account) -> bool {
+        account.busy >= self.limits.repairs_at_once
+    }
+
+    /// Whether a member is fit to take the lead although its group does not need that.
+    fn may_lead_more(&self, group: &Group<'_>, heir: usize) -> bool {
+        let account = &self.ledger.accounts[group.nodes[heir]];
+        account.is_settled && !self.is_strained(account) && !is_unready(group.view, heir)
+    }
+
     /// Evens out what nodes lead. The catalogue stays where it is led: the control plane would have to begin anew.
     pub(super) fn spread_leads(&mut self) {
         let mut offers = Offers::new(self.ledger.accounts.len(), self.limits.leads_at_once);
@@ -17,10 +57,8 @@ impl Planner<'_> {
             let Ok(group) = self.ledger.group(view) else { continue };
             let Some(leader) = group.leader(&self.ledger) else { continue };
             let (from, share) = (group.nodes[leader], lead_shares(&self.ledger.burden(view)));
-            let settled = heirs(&self.ledger, &group, leader).filter(|&heir| {
-                self.ledger.accounts[group.nodes[heir]].is_settled && !is_unready(view, heir)
-            });
-            let gains = settled
+            let ready = heirs(&self.ledger, &group, leader).filter(|&heir| self.may_lead_more(&group, heir));
+            let gains = ready
                 .filter_map(|heir| Some((self.ledger.leads.gain(from, group.nodes[heir], &share)?, heir)));
             if let Some((gain, seat)) = gains.max_by(|(one, _), (other, _)| one.total_cmp(other)) {
                 offers.add(from, Offer { gain, group: at, seat });

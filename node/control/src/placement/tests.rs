@@ -523,3 +523,27 @@ fn random_clusters_become_whole_again_whatever_happens() {
         assert_eq!(world.plan(), Plan::default());
     }
 }
+
+#[test]
+fn a_node_leads_nothing_while_it_takes_in_many_copies_unless_others_would_lead_far_more() {
+    for (zones, lost, is_relieved) in [(2, &[3][..], true), (2, &[3, 1], false), (3, &[3, 1], false)] {
+        let mut world = World::new(&["a", "b", "c"].repeat(zones));
+        world.found(600, 1 << 20);
+        world.settle();
+        world.limits.repairs_at_once = 8;
+        let before = world.leads_on(6);
+        // No group loses two members at once.
+        for &node in lost {
+            world.turn(node, DOWN);
+            world.stand_ins();
+        }
+        world.pass(world.limits.replace_after_ms);
+        for _ in 0..8 {
+            world.plan().steps.iter().for_each(|step| world.carry_out(step));
+        }
+        assert_eq!(world.leads_on(6) == 0, is_relieved, "{zones} nodes a zone, {lost:?} lost");
+        world.settle();
+        world.assert_whole();
+        assert!(world.leads_on(6) >= before, "it has its share again");
+    }
+}
