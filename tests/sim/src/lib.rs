@@ -57,3 +57,7 @@ pub mod world;
 pub use cluster::{Answer, Call, Core, Order, Outbox, Place, Seat, Shape, Start};
 pub use run::{Plan, Report, run};
 pub use violation::{Failure, Violation};
+
+/// With the system's allocator a seed takes a tenth longer.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

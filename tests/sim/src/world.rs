@@ -154,7 +154,7 @@ pub struct World<C: Core> {
     pub crashes: u64,
     slots: Vec<Slot<C>>,
     machines: Vec<Machine>,
-    queue: BTreeMap<(u64, u64), Event<C::Message>>,
+    queue: BTreeMap<(u64, u64), Box<Event<C::Message>>>,
     queued: u64,
     now_ns: u64,
     digest: u64,
@@ -263,7 +263,7 @@ impl<C: Core> World<C> {
         self.now_ns = at_ns;
         self.digest =
             (self.digest ^ at_ns ^ number << 32).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(23);
-        match event {
+        match *event {
             Event::Message { from, to, message } => {
                 self.wake(to, Event::Message { from, to, message: message.clone() }, |core| {
                     core.receive(from, message);
@@ -362,7 +362,7 @@ impl<C: Core> World<C> {
         self.archive.iter().for_each(Archive::heal);
         self.network.heal();
         self.muted_until = 0;
-        self.queue.retain(|_, event| !matches!(event, Event::Crash { .. }));
+        self.queue.retain(|_, event| !matches!(**event, Event::Crash { .. }));
         for node in 0..self.shape.nodes {
             self.machines[node].clock.go_on(self.now_ns);
             self.restart(node);
@@ -476,7 +476,7 @@ impl<C: Core> World<C> {
 
     fn queue(&mut self, delay_ns: u64, event: Event<C::Message>) {
         self.queued += 1;
-        self.queue.insert((self.now_ns + delay_ns, self.queued), event);
+        self.queue.insert((self.now_ns + delay_ns, self.queued), Box::new(event));
     }
 
     fn index(&self, place: Place) -> usize {

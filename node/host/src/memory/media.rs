@@ -11,19 +11,25 @@ pub(super) type Sectors = BTreeMap<usize, Rc<[u8]>>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct File {
-    pub(super) durable: Vec<u8>,
+    /// Shared with the disk of which this one is a successor, until either writes.
+    pub(super) durable: Rc<Vec<u8>>,
     /// Written but not synced.
     pub(super) cached: Sectors,
 }
 
 impl File {
     pub(super) fn durable(bytes: Vec<u8>) -> File {
-        File { durable: bytes, cached: Sectors::new() }
+        File { durable: Rc::new(bytes), cached: Sectors::new() }
+    }
+
+    /// The durable bytes, to be changed.
+    pub(super) fn medium(&mut self) -> &mut Vec<u8> {
+        Rc::make_mut(&mut self.durable)
     }
 
     /// All of the file as it would be read now.
     pub(super) fn visible(&self) -> Vec<u8> {
-        let mut bytes = self.durable.clone();
+        let mut bytes = self.durable.to_vec();
         self.read(0, &mut bytes);
         bytes
     }
@@ -46,7 +52,7 @@ impl File {
     /// Writes through to the medium.
     pub(super) fn write_through(&mut self, offset: u64, bytes: &[u8]) {
         let start = position(offset);
-        self.durable[start..start + bytes.len()].copy_from_slice(bytes);
+        self.medium()[start..start + bytes.len()].copy_from_slice(bytes);
         for sector in sectors(offset, bytes.len()) {
             self.cached.remove(&sector);
         }
@@ -60,7 +66,7 @@ impl File {
             if Rc::ptr_eq(now, bytes) {
                 self.cached.remove(sector);
             }
-            self.durable[sector * SECTOR_BYTES..][..SECTOR_BYTES].copy_from_slice(bytes);
+            self.medium()[sector * SECTOR_BYTES..][..SECTOR_BYTES].copy_from_slice(bytes);
         }
     }
 
@@ -68,9 +74,9 @@ impl File {
     pub(super) fn extend(&mut self, from: u64, to: u64) {
         let (from, to) = (position(from), position(to));
         if self.durable.len() < to {
-            self.durable.resize(to, 0);
+            self.medium().resize(to, 0);
         }
-        self.durable[from..to].fill(0);
+        self.medium()[from..to].fill(0);
         for sector in from / SECTOR_BYTES..to / SECTOR_BYTES {
             self.cached.remove(&sector);
         }
@@ -79,7 +85,7 @@ impl File {
     /// Changes one bit, on the medium and in the cached copy if there is one.
     pub(super) fn flip(&mut self, at: u64, bit: u32) {
         let at = position(at);
-        self.durable[at] ^= 1 << (bit % 8);
+        self.medium()[at] ^= 1 << (bit % 8);
         if let Some(cached) = self.cached.get_mut(&(at / SECTOR_BYTES)) {
             let mut bytes = cached.to_vec();
             bytes[at % SECTOR_BYTES] ^= 1 << (bit % 8);

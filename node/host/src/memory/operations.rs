@@ -303,13 +303,13 @@ impl State {
             for (sector, bytes) in mem::take(&mut file.cached) {
                 let write = unfinished(id, (sector * SECTOR_BYTES) as u64, bytes);
                 let landings = landings(&write, true);
-                land(&mut file.durable, write.offset, &write.bytes, &landings);
+                land(file.medium(), write.offset, &write.bytes, &landings);
             }
         }
         for write in self.writes_in_flight() {
             if let Some(file) = files.get_mut(&write.file) {
                 let landings = landings(&write, false);
-                land(&mut file.durable, write.offset, &write.bytes, &landings);
+                land(file.medium(), write.offset, &write.bytes, &landings);
             }
         }
         files

@@ -11,6 +11,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 type Reading = Pin<Box<dyn Future<Output = Result<Page, ReadError>>>>;
 
@@ -88,12 +89,8 @@ fn is_in_order(page: &Page) -> bool {
     written.windows(2).all(|pair| pair[0].0 == pair[1].0 || pair[0].1 < pair[1].1)
 }
 
-/// The sum of a hash of each item, which is FNV-1a of its key and image. So the sums of two halves are that of the whole.
+/// The sum of a hash of each item. So the sums of two halves are that of the whole.
 fn hash(page: &Page) -> u128 {
-    let item = |(key, image): &(Rc<[u8]>, Rc<[u8]>)| {
-        key.iter().chain(image.iter()).fold(0_u128, |item, byte| {
-            (item ^ u128::from(*byte)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013B)
-        })
-    };
+    let item = |(key, image): &(Rc<[u8]>, Rc<[u8]>)| xxh3_128_with_seed(image, xxh3_64(key));
     page.items.iter().map(item).fold(0, u128::wrapping_add)
 }
