@@ -34,12 +34,14 @@ pub fn look<C: Core>(world: &mut World<C>, catalogue: &Catalogue) {
 /// Looks whether every group has fresh members in the place of those that are lost.
 ///
 /// All members must know that this was chosen. While only a leader knows, the members from before the change are still
-/// needed, and one of them is gone.
+/// needed, and one of them is gone. A log replica on a node of one core does not count: it may have to make room for
+/// the copy, and then its group has two voters.
 fn look_for_fresh<C: Core>(world: &mut World<C>, catalogue: &Catalogue, node: usize) {
     let newest = newest(world, catalogue);
     let is_whole = |(partition, copy): (&usize, &ReplicaState)| {
         let mut members = copy.members.iter();
-        members.all(|seat| !is_gone(world, *partition, seat) && knows(world, seat, copy))
+        let stays = |seat: &Seat| !seat.is_log || world.shape.cores > 1;
+        members.all(|seat| stays(seat) && !is_gone(world, *partition, seat) && knows(world, seat, copy))
     };
     let all_seen = (0..world.shape.nodes).all(|node| world.is_working(node));
     if !all_seen || newest.len() < catalogue.partitions.len() || !newest.iter().all(is_whole) {

@@ -138,6 +138,12 @@ impl Operator {
         (are_ready && partitions.values().all(is_settled)).then_some(&self.catalogue)
     }
 
+    /// Whether a partition is to be split whose group has a log replica.
+    pub fn has_split_without_copy(&self) -> bool {
+        let mut partitions = self.catalogue.partitions.values();
+        partitions.any(|planned| planned.is_splitting && planned.members.iter().any(|seat| seat.is_log))
+    }
+
     /// What the catalogue said last, in words for a person.
     pub fn describe(&self) -> String {
         let Catalogue { tables, partitions, .. } = &self.catalogue;

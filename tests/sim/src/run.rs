@@ -316,6 +316,9 @@ impl<C: Core> Simulation<C> {
             self.clients.send_on_errand(key, Request::Get { consistency: Consistency::Strong });
         }
         self.until("a key cannot be read", LIVENESS_NS_MAX, are_idle)?;
+        // A partition is split once its lost copy is back, which may take as long as everything provisional.
+        let may_split = |simulation: &Self| !simulation.operator.has_split_without_copy();
+        self.until("a split waits for a copy", TIDY_NS_MAX, may_split)?;
         let is_settled = |simulation: &Self| settled::is_settled(&simulation.world, &simulation.operator);
         self.until("copies have not caught up", SETTLED_NS_MAX, is_settled)?;
         let are_gone = |simulation: &Self| settled::are_gone(&simulation.world, &simulation.census.split());
