@@ -282,6 +282,9 @@ pub struct HealArguments {
     /// first].
     #[arg(long, value_name = "RATE")]
     pub(crate) rate: Option<f64>,
+    /// End when the first loss is healed.
+    #[arg(long)]
+    pub(crate) one_loss: bool,
     /// Write all figures as JSON, too.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,

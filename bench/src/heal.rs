@@ -63,6 +63,8 @@ struct Plan {
     items: u32,
     /// Operations a second, if that is not to be found out.
     per_second: Option<f64>,
+    /// The nodes that are lost, one after the other.
+    lost: &'static [u32],
     /// How long it takes until merges follow a new load. For so long nothing counts.
     settling: Duration,
     /// How long clients are looked at before a node is lost.
@@ -131,7 +133,7 @@ impl Plan {
     fn new(arguments: &HealArguments) -> Result<Plan, BenchError> {
         let (partitions, gigabytes, settling, before, patience) = match arguments.quick {
             true => (QUICK_PARTITIONS, QUICK_GIGABYTES, 1, 5, 60),
-            false => (arguments.partitions, arguments.gigabytes, 20, 30, 600),
+            false => (arguments.partitions, arguments.gigabytes, 20, 60, 600),
         };
         let refuse = |flag, reason| Err(BenchError::Argument { flag, reason });
         if partitions == 0 {
@@ -152,6 +154,7 @@ impl Plan {
             partitions,
             items: (gigabytes / item_gigabytes).round() as u32,
             per_second: arguments.rate,
+            lost: if arguments.one_loss { &LOST[..1] } else { &LOST },
             settling: Duration::from_secs(settling),
             before: Duration::from_secs(before),
             patience: Duration::from_secs(patience),
@@ -239,7 +242,7 @@ impl Run<'_> {
         let whole = self.began.elapsed();
         self.look_on(self.plan.before).await?;
         let mut losses = Vec::new();
-        for node in LOST {
+        for &node in self.plan.lost {
             let loss = self.lose(node).await?;
             losses.push(loss);
             if loss.copies_after_seconds.is_none() {
@@ -319,8 +322,8 @@ mod tests {
     #[test]
     fn sizes_and_rates_that_measure_nothing_are_refused() {
         let plan = |partitions, gigabytes, rate| {
-            let (data, json, plot, quick) = (None, None, None, false);
-            Plan::new(&HealArguments { data, partitions, gigabytes, rate, json, plot, quick })
+            let (data, json, plot, quick, one_loss) = (None, None, None, false, false);
+            Plan::new(&HealArguments { data, partitions, gigabytes, rate, one_loss, json, plot, quick })
         };
         let plain = plan(1_000, 4.0, None).unwrap();
         assert_eq!((plain.items, plain.per_second), (1_000_000, None));

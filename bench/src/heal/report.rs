@@ -317,7 +317,7 @@ mod tests {
 
     fn plan() -> Plan {
         let [settling, before, patience] = [SECOND; 3];
-        Plan { partitions: 6, items: 600, per_second: None, settling, before, patience }
+        Plan { partitions: 6, items: 600, per_second: None, lost: &[1, 2], settling, before, patience }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::random::Random;
 use crate::tables;
 use evenkeel_client::{Client, ClientConfig, Consistency, Error};
 use evenkeel_model::catalogue::TableRow;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -97,15 +97,24 @@ impl Traffic {
         self.client.close().await;
     }
 
-    /// Puts each item once, many at a time.
+    /// Puts each item once, many at a time. They come in the order of their keys, so no merge has to write a leaf again.
+    /// Each table begins at another key, or only some nodes would have anything to do.
     async fn fill(self: &Rc<Traffic>) -> Result<(), BenchError> {
-        let next = Rc::new(Cell::new(0));
+        let tables = self.tables.len() as u64;
+        let turn = |&number: &u32| {
+            let hash = *items::encoded_key(number).first_chunk().expect("a key begins with its hash");
+            u64::from_be_bytes(hash).wrapping_add(u64::MAX / tables * (u64::from(number) % tables))
+        };
+        let mut numbers: Vec<u32> = (0..self.items).collect();
+        numbers.sort_by_cached_key(turn);
+        let numbers = Rc::new(RefCell::new(numbers.into_iter()));
         let mut fillers = JoinSet::new();
         for _ in 0..FILLERS {
-            let (traffic, next) = (Rc::clone(self), Rc::clone(&next));
+            let (traffic, numbers) = (Rc::clone(self), Rc::clone(&numbers));
             fillers.spawn_local(async move {
-                while next.get() < traffic.items {
-                    traffic.put_when_there_is_room(next.replace(next.get() + 1)).await?;
+                let next = || numbers.borrow_mut().next();
+                while let Some(number) = next() {
+                    traffic.put_when_there_is_room(number).await?;
                 }
                 Ok::<(), Error>(())
             });

@@ -14,7 +14,7 @@ use crate::load;
 use evenkeel_client::{
     Client, ClientConfig, NodeId, PartitionDescription, ReplicaDescription, ReplicaReport,
 };
-use evenkeel_model::{MemberKind, Place, Seat};
+use evenkeel_model::{MemberKind, PartitionId, Place, Seat, Slot};
 use serde::Serialize;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -33,7 +33,7 @@ const LOOKS_AT_ONCE: usize = 4;
 const LOOKS_WAITING_MAX: usize = 1024;
 /// Copies that a partition should have.
 const COPIES: usize = 3;
-/// A copy that is this many slots behind while writes go on is up to date.
+/// A copy that is this many slots behind while writes go on is up to date, if it has what others had a look earlier.
 const LAG_MAX: u64 = 200;
 
 /// What was found at a moment.
@@ -166,11 +166,21 @@ async fn look(
     known: Vec<PartitionDescription>,
 ) -> Option<(Look, Vec<PartitionDescription>)> {
     let begun = began.elapsed();
+    let earlier = newest(&known);
     let partitions = match known.is_empty() {
         true => client.partitions().await.ok()?,
         false => ask_in_turns(&client, known).await,
     };
-    Some((Look { begun, ended: began.elapsed(), groups: Groups::of(&partitions) }, partitions))
+    Some((Look { begun, ended: began.elapsed(), groups: Groups::of(&partitions, &earlier) }, partitions))
+}
+
+/// The last slot that any replica has applied, for each partition.
+fn newest(partitions: &[PartitionDescription]) -> HashMap<PartitionId, Slot> {
+    let of_one = |partition: &PartitionDescription| {
+        let reports = partition.replicas.iter().filter_map(|replica| replica.state.as_ref().ok());
+        Some((partition.partition, reports.map(|report| report.applied).max()?))
+    };
+    partitions.iter().filter_map(of_one).collect()
 }
 
 /// Asks the replicas of all partitions how they are, one partition after the other until the next look is due.
@@ -221,15 +231,16 @@ async fn ask(
 }
 
 impl Groups {
-    fn of(partitions: &[PartitionDescription]) -> Groups {
+    fn of(partitions: &[PartitionDescription], earlier: &HashMap<PartitionId, Slot>) -> Groups {
         let mut groups = Groups { all: partitions.len(), ..Groups::default() };
         for partition in partitions {
             let (mut voters, mut copies) = (0, 0);
             for replica in &partition.replicas {
                 let Ok(report) = &replica.state else { continue };
                 voters += 1;
+                let keeps_up = earlier.get(&partition.partition).is_none_or(|slot| report.applied >= *slot);
                 // A member that keeps the recent log only has no items.
-                copies += usize::from(report.items > 0 && partition.lag(report) <= LAG_MAX);
+                copies += usize::from(report.items > 0 && keeps_up && partition.lag(report) <= LAG_MAX);
             }
             groups.with_three_voters += usize::from(voters >= COPIES);
             groups.with_three_copies += usize::from(copies >= COPIES);
@@ -248,7 +259,7 @@ impl Groups {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::{Ballot, Generation, MemberId, PartitionId, ShardId, Slot};
+    use evenkeel_model::{Ballot, Generation, MemberId, ShardId};
 
     /// A partition with replicas in these zones. Each has applied so many slots and holds so many items; one that has
     /// applied nothing does not answer.
@@ -288,10 +299,15 @@ mod tests {
         let stand_in = partition(&[("a", 900, 0), ("b", 900, 5), ("c", 900, 5)]);
         let behind = partition(&[("a", 900, 5), ("b", 100, 5), ("c", 900, 5)]);
         let gone = partition(&[("a", 0, 0), ("b", 900, 5), ("c", 900, 5)]);
-        let groups = Groups::of(&[whole.clone(), stand_in, behind, gone]);
+        let groups = Groups::of(&[whole.clone(), stand_in, behind, gone], &HashMap::new());
         let counts = (groups.all, groups.with_three_voters, groups.with_three_copies);
         assert_eq!(counts, (4, 3, 1));
-        assert!(!groups.are_whole() && Groups::of(&[whole]).are_whole());
+        let whole = [whole];
+        assert!(!groups.are_whole() && Groups::of(&whole, &HashMap::new()).are_whole());
+        assert!(
+            !Groups::of(&whole, &newest(&whole)).are_whole(),
+            "one has not caught up until the next look"
+        );
     }
 
     /// What a look finds of a partition that was on nodes 1 to 3. Each node that answers is given with the node that it takes
@@ -311,7 +327,7 @@ mod tests {
             Ok((ReplicaReport { leader: Some(at(*leader)), ..report }, named.iter().map(seat).collect()))
         };
         let found = ask(known, &zones, replica).await;
-        (found.replicas.iter().map(|replica| replica.node.0).collect(), Groups::of(&[found]))
+        (found.replicas.iter().map(|replica| replica.node.0).collect(), Groups::of(&[found], &HashMap::new()))
     }
 
     const WHOLE: Groups = Groups { all: 1, with_three_voters: 1, with_three_copies: 1, with_crowded_zone: 0 };
