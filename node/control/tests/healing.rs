@@ -273,7 +273,7 @@ fn a_new_table_waits_no_longer_for_lost_nodes_than_an_old_one() {
     cluster.create_table("orders");
     assert!(groups(&cluster).len() < 7, "some group has members on both");
     let is_there = |seat: &Seat| is_copy(seat) && ![5, 6].contains(&seat.place.node.0);
-    let is_made = |cluster: &Cluster| all(cluster, 5, is_there) && !cluster.has_row(PartitionId(2));
+    let is_made = |cluster: &Cluster| all(cluster, 7, is_there);
     assert!(cluster.until(REPLACE_AFTER + PATIENCE, is_made).is_some(), "{:?}", groups(&cluster));
 }
 
