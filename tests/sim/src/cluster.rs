@@ -452,6 +452,11 @@ pub trait Core: Sized + 'static {
     /// All members that are here and take part, or will; nothing if the core cannot tell yet.
     fn residents(&self) -> Option<Vec<Resident>>;
 
+    /// Whether it refuses the founders of groups, because its log has lost records.
+    fn is_forgetful(&self) -> bool {
+        false
+    }
+
     /// The partitions that the disk of a core lists. It is a copy that nobody else uses.
     fn listed(disk: &MemoryDisk) -> Vec<usize> {
         let _ = disk;

@@ -44,7 +44,9 @@ fn look_for_fresh<C: Core>(world: &mut World<C>, catalogue: &Catalogue, node: us
         members.all(|seat| stays(seat) && !is_gone(world, *partition, seat) && knows(world, seat, copy))
     };
     let all_seen = (0..world.shape.nodes).all(|node| world.is_working(node));
-    if !all_seen || newest.len() < catalogue.partitions.len() || !newest.iter().all(is_whole) {
+    // A group that is split now would lack the member there.
+    let forgets = world.cores().any(|(place, core)| place.node == node && core.is_forgetful());
+    if !all_seen || forgets || newest.len() < catalogue.partitions.len() || !newest.iter().all(is_whole) {
         return;
     }
     world.trace(|| format!("every group has taken in the new members of node {node}"));

@@ -402,6 +402,10 @@ impl Core for Replicas {
         Some(partitions.map(resident).collect())
     }
 
+    fn is_forgetful(&self) -> bool {
+        self.service.get().is_some_and(|service| service.shard.is_forgetful())
+    }
+
     fn listed(disk: &MemoryDisk) -> Vec<usize> {
         let runtime = TestRuntime::new(0);
         let found = runtime.block_on(disk, inspect(disk.clone(), runtime.clone(), false, |_| ()));
