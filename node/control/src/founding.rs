@@ -66,9 +66,9 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         left: &[(MemberId, StepError)],
     ) -> Result<bool, ControlError> {
         let mut gone = self.gone().await?;
-        let (nodes, given_up) = (self.node_views(), self.given_up());
+        let nodes = self.node_views();
         let has_heir = |lost: &&NodeView| {
-            given_up.contains(&lost.id)
+            self.is_given_up(lost)
                 && nodes.iter().any(|node| node.zone == lost.zone && node.life == NodeLife::Up)
         };
         gone.extend(nodes.iter().filter(has_heir).map(|lost| lost.id));

@@ -13,7 +13,6 @@ use crate::together::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{MemberKind, PartitionId, Seat, Slot};
 use evenkeel_partition::Partition;
-use evenkeel_wire::message::PartitionState;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -68,10 +67,8 @@ async fn replace_if_missing<D: Disk, R: Runtime>(
     seat: Seat,
 ) {
     let (id, generation) = (partition.row().id, partition.row().generation);
-    let question = PartitionState { partition: id, generation };
-    let asking = succession.members.ask_member(seat.place, &question);
-    let Some(Ok(found)) = succession.runtime.within(MEMBER_ANSWERS_WITHIN, asking).await else { return };
-    if found.is_none_or(|found| found.member != seat.member) {
+    let asking = succession.is_missing(partition, &seat);
+    if succession.runtime.within(MEMBER_ANSWERS_WITHIN, asking).await == Some(true) {
         tracing::warn!("member {} of partition {id} is not on {}, and is replaced", seat.member, seat.place);
         let change = Change::Replace { lost: seat.member, to: seat.place, kind: MemberKind::Storage };
         // It goes on by itself. If it fails, the member is found again.

@@ -16,6 +16,7 @@ use crate::catalogue::Reign;
 use crate::changes::{Hold, waiting};
 use crate::follow::is_newer;
 use crate::limits::GROUPS_AT_ONCE;
+use crate::placement::NodeView;
 use crate::together::all;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, TableRow, partition_key, recovery_key, table_key, told_key};
@@ -139,11 +140,14 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         Ok((rows, holds))
     }
 
-    /// Nodes whose copies are made on others, because they never come back or have been down for too long.
+    /// Whether a node's copies are made on others, because it never comes back or has been down for too long.
+    pub(super) fn is_given_up(&self, node: &NodeView) -> bool {
+        node.is_given_up(self.now_ms(), (self.parts.replace_after)().as_millis() as u64)
+    }
+
+    /// All nodes that are given up.
     pub(super) fn given_up(&self) -> HashSet<NodeId> {
-        let (now_ms, replace_after_ms) = (self.now_ms(), (self.parts.replace_after)().as_millis() as u64);
-        let nodes = self.node_views().into_iter();
-        nodes.filter(|node| node.is_given_up(now_ms, replace_after_ms)).map(|node| node.id).collect()
+        self.node_views().iter().filter(|node| self.is_given_up(node)).map(|node| node.id).collect()
     }
 
     /// Drops the members of groups, all at the same time.

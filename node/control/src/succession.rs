@@ -525,16 +525,20 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
 
     /// Fails if a new member is not where it was made. A shard may lose one with a part of its log.
     async fn check_presence(&self, partition: &Partition<D, R>, seats: &[Seat]) -> Result<(), String> {
-        let row = partition.row();
-        let question = PartitionState { partition: row.id, generation: row.generation };
-        for Seat { member, place, .. } in seats {
-            let found = self.members.ask_member(*place, &question).await;
-            // Whoever does not answer is away, and is noticed by that.
-            if found.is_ok_and(|found| found.is_none_or(|found| found.member != *member)) {
-                return Err(format!("member {member} is not on {place} any more"));
+        for seat in seats {
+            if self.is_missing(partition, seat).await {
+                return Err(format!("member {} is not on {} any more", seat.member, seat.place));
             }
         }
         Ok(())
+    }
+
+    /// Whether the shard of a member says that it does not have it. One that does not answer is away, and is noticed by that.
+    pub(crate) async fn is_missing(&self, partition: &Partition<D, R>, seat: &Seat) -> bool {
+        let row = partition.row();
+        let question = PartitionState { partition: row.id, generation: row.generation };
+        let found = self.members.ask_member(seat.place, &question).await;
+        found.is_ok_and(|found| found.is_none_or(|found| found.member != seat.member))
     }
 
     fn note_stage(&self, id: PartitionId, number: u64, stage: &'static str) {

@@ -246,35 +246,36 @@ fn who_leads_the_catalogue_again_makes_no_member_that_was_dropped_meanwhile() {
     assert!(later.is_empty(), "{later:?}");
 }
 
-#[test]
-fn a_table_that_loses_nodes_before_it_is_made_is_laid_out_again() {
+/// A table that is laid out on nodes 5 and 6 too, before anybody has noticed that they are down.
+fn with_table_on_lost_nodes() -> Cluster {
     let mut cluster = Cluster::new(6, 3);
     cluster.pass(3 * SECOND);
-    // Nobody has noticed yet that they are down.
     cluster.kill(5);
     cluster.kill(6);
     cluster.create_table("orders");
     assert!(groups(&cluster).len() < 7, "some group has members on both");
+    cluster
+}
+
+fn is_made_elsewhere(cluster: &Cluster) -> bool {
+    all(cluster, 7, |seat| is_copy(seat) && ![5, 6].contains(&seat.place.node.0))
+}
+
+#[test]
+fn a_table_that_loses_nodes_before_it_is_made_is_laid_out_again() {
+    let mut cluster = with_table_on_lost_nodes();
     for (heir, old) in [(8, 5), (9, 6)] {
         cluster.start(heir);
         cluster.join_for(heir, Some(NodeId(old)));
     }
-    let is_there = |seat: &Seat| is_copy(seat) && ![5, 6].contains(&seat.place.node.0);
-    let is_made = |cluster: &Cluster| all(cluster, 7, is_there) && !cluster.has_row(PartitionId(2));
+    let is_made = |cluster: &Cluster| is_made_elsewhere(cluster) && !cluster.has_row(PartitionId(2));
     assert!(cluster.until(PATIENCE, is_made).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
 fn a_new_table_waits_no_longer_for_lost_nodes_than_an_old_one() {
-    let mut cluster = Cluster::new(6, 3);
-    cluster.pass(3 * SECOND);
-    cluster.kill(5);
-    cluster.kill(6);
-    cluster.create_table("orders");
-    assert!(groups(&cluster).len() < 7, "some group has members on both");
-    let is_there = |seat: &Seat| is_copy(seat) && ![5, 6].contains(&seat.place.node.0);
-    let is_made = |cluster: &Cluster| all(cluster, 7, is_there);
-    assert!(cluster.until(REPLACE_AFTER + PATIENCE, is_made).is_some(), "{:?}", groups(&cluster));
+    let cluster = with_table_on_lost_nodes();
+    assert!(cluster.until(REPLACE_AFTER + PATIENCE, is_made_elsewhere).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]

@@ -27,11 +27,7 @@ impl Planner<'_> {
             let Some(leader) = group.leader(&self.ledger).filter(|&leader| is_strained(leader)) else {
                 continue;
             };
-            let share = lead_shares(&self.ledger.burden(view));
-            let cost = |heir: usize| self.ledger.leads.cost(group.nodes[heir], &share);
-            let ready = heirs(&self.ledger, &group, leader).filter(|&heir| self.may_lead_more(&group, heir));
-            let heir = ready.min_by(|&one, &other| cost(one).total_cmp(&cost(other)));
-            if let Some(step) = heir.and_then(|heir| self.lead(&group, leader, heir)) {
+            if let Some(step) = self.hand_to(&group, leader, Self::may_lead_more) {
                 self.take(at, step);
             }
         }
@@ -78,11 +74,22 @@ impl Planner<'_> {
         }
     }
 
-    /// Has the member lead whose node leads least. One that could not do so lately comes last.
+    /// Has any other member lead.
     pub(super) fn hand_over(&mut self, group: &Group<'_>, leader: usize) -> Option<Step> {
+        self.hand_to(group, leader, |_, _, _| true)
+    }
+
+    /// Has the member lead whose node leads least, of those that are fit. One that could not do so lately comes last.
+    fn hand_to(
+        &mut self,
+        group: &Group<'_>,
+        leader: usize,
+        is_fit: fn(&Self, &Group<'_>, usize) -> bool,
+    ) -> Option<Step> {
         let share = lead_shares(&self.ledger.burden(group.view));
         let cost = |heir: usize| self.ledger.leads.cost(group.nodes[heir], &share);
-        let heir = heirs(&self.ledger, group, leader).min_by(|&one, &other| {
+        let fit = heirs(&self.ledger, group, leader).filter(|&heir| is_fit(self, group, heir));
+        let heir = fit.min_by(|&one, &other| {
             let readier = is_unready(group.view, one).cmp(&is_unready(group.view, other));
             readier.then(cost(one).total_cmp(&cost(other)))
         })?;
