@@ -1,8 +1,8 @@
 //! The mutation score of the simulator: each known mistake is switched on, and must be found.
 //!
 //! The usual run first tries the seed that is known to find the mistake.
-//! `EVENKEEL_LONG=1` searches from seed 0 on for all of them and prints how many seeds each mistake took, which is
-//! the table in `docs/internals/consensus.md`. `EVENKEEL_MISTAKE=n` searches for one mistake only.
+//! `EVENKEEL_LONG=1` searches from seed 0 on for all of them and prints the first seed that finds each.
+//! `EVENKEEL_MISTAKE=n` searches for one mistake only.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
