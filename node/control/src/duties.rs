@@ -86,7 +86,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Changes the row of a table as far as its duties go. Yields the rows of indexes that change with it.
     pub(super) async fn change_duties(
-        &self,
+        self: &Rc<Self>,
         reign: Reign,
         table: &mut TableRow,
         asked: Option<&ArchivedUpdateFullTable>,
@@ -105,7 +105,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         check_duties(table)?;
         let throughputs = throughputs(&asked.billings, table)?;
         let mut rows = self.pay_for_indexes(table, &throughputs).await?;
-        rows.extend(self.lay_out_indexes(reign, table, &throughputs).await?);
+        rows.extend(self.or_sweep(reign, self.lay_out_indexes(reign, table, &throughputs)).await?);
         Ok(rows)
     }
 }

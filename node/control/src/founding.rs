@@ -16,7 +16,7 @@ use std::rc::Rc;
 
 impl<D: Disk, R: Runtime> Control<D, R> {
     /// Gives a table that is to be made an id that was never used, and writes the rows of its partitions. The caller writes
-    /// that of the table next; without one they are swept.
+    /// that of the table next, and does both within [`Control::or_sweep`].
     pub(super) async fn lay_out(
         &self,
         reign: Reign,
@@ -32,6 +32,16 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         Ok((table, partitions))
     }
 
+    /// Does some of the writes by which tables are laid out. If they fail, rows of partitions may be there without that of
+    /// their table, and are swept.
+    pub(super) async fn or_sweep<T>(
+        self: &Rc<Self>,
+        reign: Reign,
+        writes: impl Future<Output = Result<T, ControlError>>,
+    ) -> Result<T, ControlError> {
+        writes.await.inspect_err(|_| self.sweep_in_background(reign))
+    }
+
     /// Lays a table out again that is still being made, so nobody has written to it. Its former partitions then have no
     /// table, and are swept. Yields nothing if the table is another one by now.
     pub(super) async fn lay_out_again(
@@ -42,14 +52,18 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let turn = self.turn_of(&table.name).await?;
         let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
         let Some(now) = self.catalogue.table(&table.name).await?.filter(is_same) else { return Ok(None) };
-        let (again, partitions) = self.lay_out(reign, now).await?;
-        let mut rows = vec![again.clone()];
-        if again.duties.role == Role::Index {
-            // Its table names it by its id.
-            let indexed = self.catalogue.table(table_of(&again.name)).await?;
-            rows.extend(indexed.map(|indexed| with_other_id(indexed, table.id, again.id)));
-        }
-        self.catalogue.put_tables(reign, &rows).await?;
+        let writes = async {
+            let (again, partitions) = self.lay_out(reign, now).await?;
+            let mut rows = vec![again.clone()];
+            if again.duties.role == Role::Index {
+                // Its table names it by its id.
+                let indexed = self.catalogue.table(table_of(&again.name)).await?;
+                rows.extend(indexed.map(|indexed| with_other_id(indexed, table.id, again.id)));
+            }
+            self.catalogue.put_tables(reign, &rows).await?;
+            Ok((again, partitions))
+        };
+        let (again, partitions) = self.or_sweep(reign, writes).await?;
         drop(turn);
         tracing::info!("table {} is laid out again: nodes were lost before it was made", again.name);
         self.sweep_in_background(reign);

@@ -73,13 +73,17 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             }
             Some(row) => return Err(ControlError::InUse { name: row.name, status: row.status }),
         }
-        let mut rows = self.lay_out_indexes(reign, &mut table, throughputs).await?;
-        let (table, partitions) = match content {
-            Some(content) => self.lay_out_content(reign, table, content).await?,
-            None => self.lay_out(reign, table).await?,
+        let writes = async {
+            let mut rows = self.lay_out_indexes(reign, &mut table, throughputs).await?;
+            let (table, partitions) = match content {
+                Some(content) => self.lay_out_content(reign, table, content).await?,
+                None => self.lay_out(reign, table).await?,
+            };
+            rows.push(table.clone());
+            self.catalogue.put_tables(reign, &rows).await?;
+            Ok((table, partitions))
         };
-        rows.push(table.clone());
-        self.catalogue.put_tables(reign, &rows).await?;
+        let (table, partitions) = self.or_sweep(reign, writes).await?;
         drop(turn);
         let finished = self.finish_in_background(reign, table.clone(), partitions);
         let is_made = self.is_finished(finished, began_ns, patience).await;
@@ -138,7 +142,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             stream.since = table.version;
         }
         rows.push(table.clone());
-        self.catalogue.put_tables(reign, &rows).await?;
+        self.or_sweep(reign, self.catalogue.put_tables(reign, &rows)).await?;
         let is_told = |row: &&TableRow| row.id != table.id && row.status == TableStatus::Active;
         for index in rows.iter().filter(is_told) {
             self.tell_settings_in_background(reign, index);

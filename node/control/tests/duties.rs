@@ -3,13 +3,17 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test that calls them")]
 
 use crate::world::{PATIENCE, World};
+use evenkeel_control::ControlError;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::duties::{
     Expiry, GlobalIndex, IndexStatus, LEDGER, LocalIndex, Role, Stream, StreamView,
 };
-use evenkeel_model::catalogue::{Duties, FIRST_VERSION, SettingsChange, TableRow, TableStatus};
+use evenkeel_model::catalogue::{
+    Duties, FIRST_VERSION, SettingsChange, TableRow, TableStatus, partition_key, table_key,
+};
 use evenkeel_model::index::{IndexKey, Projection};
-use evenkeel_model::{ItemView, KeyAttribute, KeySchema, KeyType, TableId};
+use evenkeel_model::{ItemView, KeyAttribute, KeySchema, KeyType, PartitionId, TableId, encode_item};
+use evenkeel_partition::{Change, Terms};
 use evenkeel_wire::message::{
     Billing, CreateFullTable, CreateTable, ExpiryChange, StreamChange, UpdateFullTable, UpdateTable,
 };
@@ -154,6 +158,27 @@ pub fn lose_control_in(
         }
     }
     panic!("it does not come to an end");
+}
+
+#[test]
+fn nothing_stays_of_a_table_that_is_refused_when_it_is_half_laid_out() {
+    let world = World::apart();
+    // The name of the second index is taken, which shows when the partitions of the first have their rows.
+    let name = "orders:byOther".to_owned();
+    let taken = TableRow { name, ..World::apart().make(&Duties::default()) };
+    let stored = encode_item(&TableRow { id: TableId(99), ..taken.clone() }.to_attributes());
+    world
+        .run(world.catalogue.write(&table_key(&taken.name), Change::Put(&stored), Terms::default()))
+        .unwrap();
+
+    let asked = creation(&Duties { global: vec![index("byItem"), index("byOther")], ..Duties::default() });
+    let made =
+        world.run(world.control.create_full_table(decode::<CreateFullTable>(&asked).unwrap(), PATIENCE));
+    assert!(matches!(made, Err(ControlError::InUse { .. })), "{made:?}");
+    let has_rows = || (1..20).any(|id| world.row(&partition_key(PartitionId(id))).is_some());
+    assert!(has_rows());
+    world.pass();
+    assert!(!has_rows());
 }
 
 #[test]

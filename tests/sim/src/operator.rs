@@ -132,10 +132,15 @@ impl Operator {
         tables.get(&CLIENTS_TABLE)?;
         let are_ready = tables.iter().all(|(table, state)| stays(*table) && state.is_ready)
             && duties.global.iter().all(|index| index.status == IndexStatus::Active);
-        let is_known = |id: u64| id == TableId::CATALOGUE.0 || tables.values().any(|table| table.id == id);
         let is_settled =
-            |planned: &Planned| planned.is_made && !planned.is_splitting && is_known(planned.part.table);
+            |planned: &Planned| planned.is_made && !planned.is_splitting && !self.is_orphan(planned);
         (are_ready && partitions.values().all(is_settled)).then_some(&self.catalogue)
+    }
+
+    /// Whether the catalogue has no table of a partition.
+    fn is_orphan(&self, planned: &Planned) -> bool {
+        let id = planned.part.table;
+        id != TableId::CATALOGUE.0 && self.catalogue.tables.values().all(|table| table.id != id)
     }
 
     /// Whether a partition is to be split whose group has a log replica.
@@ -147,12 +152,19 @@ impl Operator {
     /// What the catalogue said last, in words for a person.
     pub fn describe(&self) -> String {
         let Catalogue { tables, partitions, .. } = &self.catalogue;
-        let unmade = partitions.iter().filter(|(_, planned)| !planned.is_made);
-        let unmade: Vec<&usize> = unmade.map(|(partition, _)| partition).collect();
-        let splitting = partitions.iter().filter(|(_, planned)| planned.is_splitting);
-        let splitting: Vec<&usize> = splitting.map(|(partition, _)| partition).collect();
+        let those = |is_meant: &dyn Fn(&Planned) -> bool| -> Vec<usize> {
+            partitions
+                .iter()
+                .filter(|(_, planned)| is_meant(planned))
+                .map(|(partition, _)| *partition)
+                .collect()
+        };
+        let (unmade, splitting) =
+            (those(&|planned| !planned.is_made), those(&|planned| planned.is_splitting));
+        let orphans = those(&|planned| self.is_orphan(planned));
         format!(
-            "the catalogue has tables {tables:?}, lacks members of partitions {unmade:?}, and splits {splitting:?}"
+            "the catalogue has tables {tables:?}, lacks members of partitions {unmade:?}, splits {splitting:?}, \
+             and has no table of {orphans:?}"
         )
     }
 }
