@@ -10,9 +10,9 @@ use crate::limits::{
 };
 use crate::nodes::Nodes;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{Generation, NodeId, PartitionId, Place, ShardId};
+use evenkeel_model::{Generation, PartitionId, Place, ShardId};
 use evenkeel_partition::{LedNews, Partition, Shard};
-use evenkeel_wire::message::{GroupReport, Heard, ShardLoad, ShardReport};
+use evenkeel_wire::message::{GroupReport, Heard, NodeAddress, ShardLoad, ShardReport};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -264,7 +264,7 @@ pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = Told>>(
         // If the catalogue has moved since this node was here last, any other node says where it is. One that has just
         // started knows no more than this one, so they have their turns until somebody has heard the report.
         let is_lost = !is_anybody_there || !is_heard.get();
-        guide = is_lost.then(|| next_node(nodes, reporter.own.node, guide)).flatten();
+        guide = is_lost.then(|| next_guide(nodes, reporter.own, guide)).flatten();
         runtime.until_round(if is_heard.get() { REPORT_EVERY } else { REPORT_SOON }).await;
     }
 }
@@ -291,12 +291,22 @@ async fn tell<Asking: Future<Output = Option<Told>>>(
     (None, is_anybody_there)
 }
 
-/// The first shard of the node that follows in the list of those known.
-fn next_node(nodes: &Nodes, own: NodeId, after: Option<Place>) -> Option<Place> {
-    let mut others: Vec<NodeId> = nodes.all().iter().map(|node| node.id).filter(|id| *id != own).collect();
-    others.sort_unstable();
-    let next = others.iter().find(|id| after.is_some_and(|after| **id > after.node)).or(others.first())?;
-    Some(Place { node: *next, shard: ShardId(0) })
+/// The shard that is asked for the way after another one: the first shards of other nodes, then the others of the own node.
+/// When all nodes start at once, only the shards that hold the catalogue know where it is, and none may be a first one.
+fn next_guide(nodes: &Nodes, own: Place, after: Option<Place>) -> Option<Place> {
+    let shards = |node: NodeAddress| {
+        let asked = if node.id == own.node { node.shards } else { 1 };
+        (0..asked).map(move |shard| Place { node: node.id, shard: ShardId(shard) })
+    };
+    let turn = |place: &Place| (place.node == own.node, place.node, place.shard);
+    let mut guides: Vec<Place> =
+        nodes.all().into_iter().flat_map(shards).filter(|place| *place != own).collect();
+    guides.sort_unstable_by_key(turn);
+    guides
+        .iter()
+        .find(|guide| after.is_some_and(|after| turn(guide) > turn(&after)))
+        .or(guides.first())
+        .copied()
 }
 
 #[cfg(test)]
@@ -304,7 +314,7 @@ mod tests {
     use super::*;
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
     use evenkeel_model::catalogue::PartitionRow;
-    use evenkeel_model::{ClusterId, encode_item};
+    use evenkeel_model::{ClusterId, NodeId, encode_item};
     use evenkeel_partition::{CoreConfig, OUTCOMES_KEPT_NS};
     use evenkeel_storage::{Engine, EngineConfig, Limits, PageSettings, WalConfig};
     use evenkeel_wire::message::NodeAddress;
@@ -418,20 +428,21 @@ mod tests {
     }
 
     #[test]
-    fn the_other_nodes_are_guides_in_turn() {
+    fn other_nodes_and_the_shards_of_the_own_one_are_guides_in_turn() {
         let address = |id: u32| NodeAddress {
             id: NodeId(id),
             zone: "a".to_owned(),
             host: "127.0.0.1".to_owned(),
             port_base: 7000,
-            shards: 1,
+            shards: 3,
         };
         let nodes = Nodes::new([3, 1, 2].map(address).to_vec(), Vec::new());
-        let next = |after: Option<u32>| next_node(&nodes, NodeId(2), after.map(place));
-        assert_eq!(
-            (next(None), next(Some(1)), next(Some(3))),
-            (Some(place(1)), Some(place(3)), Some(place(1)))
-        );
-        assert_eq!(next_node(&Nodes::new(vec![address(2)], Vec::new()), NodeId(2), None), None);
+        let own = |shard| Place { shard: ShardId(shard), ..place(2) };
+        let next = |after: Option<Place>| next_guide(&nodes, own(1), after);
+        let guides: Vec<Place> =
+            std::iter::successors(next(None), |&guide| next(Some(guide))).take(5).collect();
+        assert_eq!(guides, [place(1), place(3), own(0), own(2), place(1)]);
+        let alone = Nodes::new(vec![NodeAddress { shards: 1, ..address(2) }], Vec::new());
+        assert_eq!(next_guide(&alone, own(0), None), None);
     }
 }

@@ -17,7 +17,12 @@ pub async fn report(plan: &ShardPlan, service: &Service, is_heard: &Cell<bool>) 
     let own = service.identity.place;
     let ask = |place: Place, report: Rc<ShardReport>| async move {
         if place != own {
-            return service.peers.ask(place, &*report).await.map_or(Told::Silent, |frame| read(&frame));
+            let Ok(frame) = service.peers.ask(place, &*report).await else { return Told::Silent };
+            if lacks_catalogue(&frame) {
+                // Its greeting says where the catalogue is, which it may have learned since the last one.
+                let _ = service.peers.greet_again(place).await;
+            }
+            return read(&frame);
         }
         let control = service.control.borrow().clone();
         match control {
@@ -57,4 +62,11 @@ fn read(frame: &Frame) -> Told {
         },
         _ => Told::Elsewhere(None),
     }
+}
+
+/// Whether an answer says that its shard holds no copy of the catalogue.
+fn lacks_catalogue(frame: &Frame) -> bool {
+    let code =
+        decode::<Refusal>(frame).ok().and_then(|refusal| RefusalCode::from_number(refusal.code.into()));
+    code == Some(RefusalCode::WrongPartition)
 }
