@@ -117,7 +117,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             // As long as the leader is at it, that takes its time.
             failures += u32::from(!matches!(error, StepError::Call(CallError::UnderWay { .. })));
             self.catalogue.check(reign)?;
-            if failures >= ORDER_FAILURES_MAX || hold.busy.is_unwanted.get() || self.closing.get() {
+            // Nobody leads a group that has been split, and its halves get no rows while it is held here.
+            let may_be_split = row.split.is_some() && matches!(error, StepError::Waiting(_));
+            if failures >= ORDER_FAILURES_MAX
+                || may_be_split
+                || hold.busy.is_unwanted.get()
+                || self.closing.get()
+            {
                 return Err(error);
             }
             // Nobody waits for the end of a pause when somebody else leads the catalogue.
