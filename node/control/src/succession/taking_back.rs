@@ -47,7 +47,9 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             }
             return self.change(id, generation, Change::Replace { lost, to: asked.at, kind: asked.kind });
         }
-        if members.places.iter().any(|place| self.shard.is_silent(place.node)) {
+        // One without a copy has nothing to give then, and may be in the way of the member that has to come.
+        let has_copy = asked.kind == MemberKind::Storage;
+        if has_copy && members.places.iter().any(|place| self.shard.is_silent(place.node)) {
             return waits("another copy is on a node that is away");
         }
         self.change(id, generation, Change::Settle)
