@@ -405,8 +405,8 @@ pub trait Core: Sized + 'static {
         false
     }
 
-    /// Whether the core cannot go on, so that its process ends and is started again.
-    fn has_stopped(&self) -> bool;
+    /// Why the core cannot go on, so that its process ends and is started again.
+    fn stopped(&self) -> Option<String>;
 
     /// The damage on its disk that it has found and cannot mend, if there is any. The core must then be replaced.
     fn damage(&self) -> Option<String> {

@@ -348,8 +348,8 @@ impl Core for Replicas {
         is_splitting
     }
 
-    fn has_stopped(&self) -> bool {
-        self.service.get().is_some_and(|service| service.shard.failure().is_some())
+    fn stopped(&self) -> Option<String> {
+        Some(self.service.get()?.shard.failure()?.to_string())
     }
 
     fn damage(&self) -> Option<String> {

@@ -422,9 +422,10 @@ impl<C: Core> Simulation<C> {
 
     /// Acts as the service manager: starts processes again that have ended by themselves.
     fn start_stopped_again(&mut self) {
-        let stopped: BTreeSet<usize> =
-            self.world.cores().filter(|(_, core)| core.has_stopped()).map(|(place, _)| place.node).collect();
-        for node in stopped {
+        let reason = |(place, core): (Place, &C)| Some((place.node, core.stopped()?));
+        let stopped: BTreeMap<usize, String> = self.world.cores().filter_map(reason).collect();
+        for (node, why) in stopped {
+            self.world.trace(|| format!("node {node} stops by itself: {why}"));
             self.world.seen.note("stopped by itself");
             if self.world.is_covered(node) {
                 self.world.crash(node, Crash::Kill, STARTED_AGAIN_NS);

@@ -170,8 +170,8 @@ impl Core for Model {
 
     fn obey(&self, _order: Order) {}
 
-    fn has_stopped(&self) -> bool {
-        false
+    fn stopped(&self) -> Option<String> {
+        None
     }
 
     fn catalogue(&self) -> Option<Catalogue> {
