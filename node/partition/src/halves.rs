@@ -76,7 +76,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let Some(present) = present else { return Ok(()) };
         let names_it = |halves: [(PartitionId, Generation); 2]| halves.contains(&(row.id, row.generation));
         let since = present.life.miss_split(self.core.hub.now());
-        let may_come = self.core.hub.now() < since.after(MISSED_AFTER_NS);
+        // A damaged copy is not worth the wait, and keeps the log from being trimmed.
+        let may_come = !present.is_damaged() && self.core.hub.now() < since.after(MISSED_AFTER_NS);
         // The only copy is never given up.
         if may_come || founders.len() == 1 || present.halves_in_log().is_some_and(names_it) {
             let (here, asked) = (present.member(), member.id);
