@@ -76,7 +76,9 @@ impl<R: Runtime> Keeper<R> {
     pub(super) async fn compare_words(&self) {
         for turn in 0.. {
             self.until(|| self.is_whole()).await;
-            let holders = self.holders();
+            let (mut holders, map) = (self.holders(), self.nodes.map());
+            // Those that only used to hold it would take their turns in vain.
+            holders.retain(|holder| map.catalogue.is_empty() || map.catalogue.contains(holder));
             if let Some(&holder) = holders.get(turn % holders.len().max(1)) {
                 match self.compare_with(holder, MapPart::Words, false).await {
                     Ok(mended) => {
