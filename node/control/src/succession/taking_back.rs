@@ -45,6 +45,10 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             if !self.may_return(asked.at) {
                 return waits("its node has to prove itself first");
             }
+            if self.remembers(&self.full, id, asked.at) {
+                // It has found room after all.
+                self.full.borrow_mut().remove(&id);
+            }
             return self.change(id, generation, Change::Replace { lost, to: asked.at, kind: asked.kind });
         }
         // One without a copy has nothing to give then, and may be in the way of the member that has to come.
