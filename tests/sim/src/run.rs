@@ -32,6 +32,7 @@ use crate::violation::{Failure, Violation};
 use crate::world::{Occurrence, World};
 use archive::Archived;
 use duties::Filling;
+use evenkeel_history::final_state::LostWrite;
 use evenkeel_history::{Consistency, Limits, Request, Verdict, check, final_state, reads};
 use evenkeel_host::Mistake;
 use evenkeel_host::memory::Random;
@@ -501,9 +502,13 @@ impl<C: Core> Simulation<C> {
         if let Some(back) = reads::went_back(history).into_iter().next() {
             return Err(Violation::WentBack(Box::new(back)));
         }
-        if let Some(lost) =
-            final_state::lost_writes(history, &final_state::last_reads(history)).into_iter().next()
-        {
+        // A transaction may end behind the last read of its key. Then that read does not show the end.
+        let strong = Request::Get { consistency: Consistency::Strong };
+        let is_read = |LostWrite { write, .. }: &LostWrite| {
+            history.of_key(&write.key).any(|read| read.request == strong && write.precedes(read))
+        };
+        let lost = final_state::lost_writes(history, &final_state::last_reads(history));
+        if let Some(lost) = lost.into_iter().find(is_read) {
             return Err(Violation::Lost(Box::new(lost)));
         }
         match check(history, Limits::default()) {
