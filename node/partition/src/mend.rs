@@ -90,11 +90,18 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             let group = self.group.borrow();
             let facts = self.surroundings(&group.places);
             let heir = group.replica.heir(self.hub.now(), &facts);
-            heir.filter(|&heir| !facts.is_damaged(heir))
+            heir.filter(|&heir| !facts.is_damaged(heir)).or_else(|| self.lagging_heir(&group))
         };
         if heir.is_some() {
             self.transfer(heir);
         }
+    }
+
+    /// A whole member that may lead although it waits for content, if this leader is damaged and cannot give that.
+    /// A log replica has all that it lacks, and a candidate fetches from there.
+    fn lagging_heir(&self, group: &Group) -> Option<MemberId> {
+        let has_log = group.replica.configuration().members().any(|member| member.kind == MemberKind::Log);
+        (group.leads() && has_log && self.is_damaged()).then(|| self.whole_members(group).first().copied())?
     }
 
     /// The other members that this core hears of and does not know to be damaged.
