@@ -3,7 +3,7 @@
 //!
 //! What it asks for may get lost, so it looks again and asks again.
 
-use crate::cluster::{CLIENTS_TABLE, Catalogue, Core, Order, Planned, RESTORED_TABLE};
+use crate::cluster::{CLIENTS_TABLE, Catalogue, Core, Order, Place, Planned, RESTORED_TABLE, Seat};
 use crate::names::is_hidden;
 use crate::routes::Routes;
 use crate::wishes;
@@ -57,6 +57,7 @@ impl Operator {
             world.order(Order::DeleteTable { table });
         }
         self.see_to_drained(world, &found);
+        self.remove_lost_majorities(world);
         wishes::notice(world, &self.catalogue, &found);
         wishes::wish(world, &found, self.splits_max);
         wishes::wish_indexes(world, &found);
@@ -88,6 +89,21 @@ impl Operator {
             } else if world.harm.is_none() && is_empty(world, found, node) {
                 world.seen.note("drained node switched off");
                 world.replace(node, SWITCHED_OFF_NS, false);
+            }
+        }
+    }
+
+    /// Removes lost nodes that had the majority of a group without a table. The cluster cannot know that these never come
+    /// back, and keeps the group's row to drop it then.
+    fn remove_lost_majorities<C: Core>(&self, world: &mut World<C>) {
+        let partitions = self.catalogue.partitions.values();
+        for planned in partitions.filter(|planned| self.tidies_up && self.is_orphan(planned)) {
+            let is_lost = |seat: &&Seat| seat.incarnation != world.incarnation(seat.place.node);
+            let lost: Vec<&Seat> = planned.members.iter().filter(is_lost).collect();
+            if 2 * lost.len() > planned.members.len() {
+                for &Seat { place: Place { node, .. }, incarnation, .. } in lost {
+                    world.order(Order::ChangeNode { node, incarnation, change: NodeChange::Remove });
+                }
             }
         }
     }
