@@ -2,7 +2,8 @@
 //!
 //! A shard whose log lost records has the members replaced that the catalogue places there ([`rejoin`](crate::rejoin)).
 //! But rows follow their groups late, so a member that was new then is overlooked. Its core goes on supporting the
-//! leader's, and nobody calls it failed: the group would have two copies for ever.
+//! leader's, and nobody calls it failed: the group would have two copies for ever. A log replica is missing
+//! likewise if it has made room for a copy whose coming was then given up.
 //!
 //! So leaders look at their followers, a few groups at a time. If one has lacked the same entries for a while, its shard
 //! is asked. A member that is not there is replaced on the spot.
@@ -11,7 +12,7 @@ use crate::limits::{MEMBER_ANSWERS_WITHIN, MISSING_AFTER, STRANGERS_AT_ONCE};
 use crate::succession::{Change, Succession};
 use crate::together::at_most;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{MemberKind, PartitionId, Seat, Slot};
+use evenkeel_model::{PartitionId, Seat, Slot};
 use evenkeel_partition::Partition;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -53,12 +54,12 @@ impl Laggards {
     }
 }
 
-/// A copy that lacks chosen entries, and how far it has come. Log replicas give way to copies in any case.
+/// A follower that lacks chosen entries, and how far it has come.
 fn behind<D: Disk, R: Runtime>(partition: &Partition<D, R>) -> Option<(Seat, Slot)> {
     let progress = partition.progress();
     let (place, durable) = progress.durable.into_iter().find(|(_, durable)| *durable < progress.applied)?;
     let seat = partition.redirect().members.seats().find(|seat| seat.place == place)?;
-    (seat.kind == MemberKind::Storage && seat.member != partition.member()).then_some((seat, durable))
+    (seat.member != partition.member()).then_some((seat, durable))
 }
 
 async fn replace_if_missing<D: Disk, R: Runtime>(
@@ -68,9 +69,11 @@ async fn replace_if_missing<D: Disk, R: Runtime>(
 ) {
     let (id, generation) = (partition.row().id, partition.row().generation);
     let asking = succession.is_missing(partition, &seat);
-    if succession.runtime.within(MEMBER_ANSWERS_WITHIN, asking).await == Some(true) {
+    let is_missing = succession.runtime.within(MEMBER_ANSWERS_WITHIN, asking).await == Some(true);
+    // A log replica would come before the very copy for which it has made room.
+    if is_missing && !succession.is_changing(id) {
         tracing::warn!("member {} of partition {id} is not on {}, and is replaced", seat.member, seat.place);
-        let change = Change::Replace { lost: seat.member, to: seat.place, kind: MemberKind::Storage };
+        let change = Change::Replace { lost: seat.member, to: seat.place, kind: seat.kind };
         // It goes on by itself. If it fails, the member is found again.
         let _ = succession.change(id, generation, change);
     }

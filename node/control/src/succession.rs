@@ -533,6 +533,11 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         Ok(())
     }
 
+    /// Whether the members of a group are being changed.
+    pub(crate) fn is_changing(&self, id: PartitionId) -> bool {
+        self.under_way.borrow().get(&id).is_some_and(|present| present.failure.is_none())
+    }
+
     /// Whether the shard of a member says that it does not have it. One that does not answer is away, and is noticed by that.
     pub(crate) async fn is_missing(&self, partition: &Partition<D, R>, seat: &Seat) -> bool {
         let row = partition.row();
