@@ -56,7 +56,7 @@ const fn archived(mistake: Mistake, seed: u64) -> Row {
 /// All of them, but for those that need a [scene](crate::scene) of their own, or are found in tests of the crate that could
 /// make them: they take several rare events within a millisecond.
 pub static TABLE: [Row; 58] = [
-    row(1, partition::SENT_BEFORE_DURABLE, 2),
+    row(1, partition::SENT_BEFORE_DURABLE, 3),
     row(8, partition::SWAP_BEFORE_LEARNED, 0),
     row(9, IDENTITY_REUSED, 3),
     row(9, partition::NUMBER_REUSED, 7),
@@ -64,12 +64,12 @@ pub static TABLE: [Row; 58] = [
     row(9, partition::LOST_RECORDS_IGNORED, 319),
     row(10, partition::LOG_LET_GO_EARLY, 7),
     row(11, partition::LOG_REPLICA_READ, 3),
-    row(12, partition::PAUSE_UNNOTICED, 3),
+    row(12, partition::PAUSE_UNNOTICED, 9),
     row(16, partition::EVENTUAL_READ_OF_ACCEPTED, 1),
     row(17, partition::DUPLICATE_APPLIED_TWICE, 1),
     row(17, partition::FORGOTTEN_APPLIED_AGAIN, 5),
-    row(17, partition::PENDING_TOKENS_FORGOTTEN, 32),
-    row(17, partition::TOKENS_LOST_IN_SNAPSHOT, 33),
+    row(17, partition::PENDING_TOKENS_FORGOTTEN, 96),
+    row(17, partition::TOKENS_LOST_IN_SNAPSHOT, 146),
     row(17, partition::TOKENS_LOST_IN_CHECKPOINT, 2),
     row(17, partition::TOKENS_LOST_AT_START, 2),
     row(2, partition::ANSWERED_BEFORE_CHOSEN, 0),
@@ -84,7 +84,7 @@ pub static TABLE: [Row; 58] = [
     row(1, storage::ACKNOWLEDGED_UNFLUSHED, 3),
     row(0, storage::MARK_OVERRUN, 0),
     row(0, partition::LATE_DROP_OBEYED, 30),
-    row(24, partition::SERVES_AFTER_SPLIT, 3),
+    row(24, partition::SERVES_AFTER_SPLIT, 1),
     row(24, partition::OUTCOMES_LOST_IN_SPLIT, 7),
     row(24, partition::CLOCK_LOST_IN_SPLIT, 9),
     row(24, storage::SPLIT_RECORD_IGNORED, 9),
