@@ -26,7 +26,7 @@ use crate::nodes::Nodes;
 use crate::orders::swap_fault;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{
-    Generation, MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat, encode_item,
+    Generation, MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat, Slot, encode_item,
 };
 use evenkeel_partition::{Membership, Partition, Redirect, Shard};
 use evenkeel_paxos::{Configuration, Refused};
@@ -402,6 +402,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             self.make(partition, seat).await?;
         }
         self.note_made(id, number, &seats);
+        let is_unmade = self.moves_unmade(partition, &change);
         self.note_stage(id, number, "the new member learns the log and copies the content");
         loop {
             // Members take time to be made. Whatever has begun since must not be undone.
@@ -421,7 +422,23 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         }
         let needed = change.needs(&partition.redirect().members);
         let taken_in = self.until_taken_in(partition, &seats, &needed, reign, number).await;
-        taken_in.inspect_err(|_| partition.abandon(&seats))
+        taken_in.inspect_err(|_| partition.abandon(&seats))?;
+        if is_unmade {
+            // Until the change is proven, the group needs that member to get over a loss. Now nobody will make it.
+            reserve().await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a change moves a member that has never answered although its node does, such as one that has missed a
+    /// split.
+    fn moves_unmade(&self, partition: &Partition<D, R>, change: &Change) -> bool {
+        let &Change::Replace { lost, to, .. } = change else { return false };
+        let seat = partition.redirect().members.seats().find(|seat| seat.member == lost);
+        seat.is_some_and(|Seat { place, .. }| {
+            let is_unheard = partition.progress().durable.contains(&(place, Slot(0)));
+            place != to && is_unheard && self.shard.hears(place.node)
+        })
     }
 
     /// Drops the log replica on the only shard that is left in a zone, so that a copy can be made there. The group has

@@ -676,6 +676,27 @@ fn of_two_nodes_that_are_down_only_one_is_removed_if_a_group_has_members_on_both
 }
 
 #[test]
+fn the_move_of_a_member_that_is_not_there_is_proven_at_once() {
+    let cluster = with_table();
+    let (id, [(moved, to), (heir, _)]) = any_followers(&cluster);
+    assert!(
+        cluster
+            .run(cluster.machine(moved.place.node.0).shard.drop_partition(id, Generation(1), None))
+            .is_ok()
+    );
+    // The next leader never hears of it.
+    let order = PassLead { partition: id, generation: Generation(1), to: heir.member };
+    assert!(cluster.machine(cluster.leader(id)).succession.pass_lead(&order).is_ok());
+    assert!(cluster.until(SECOND, |cluster| cluster.led_by(id) == Some(heir.place.node.0)).is_some());
+
+    cluster.replace(id, &moved, to, MemberKind::Storage);
+    let leader = cluster.machine(heir.place.node.0);
+    assert!(cluster.until(PATIENCE, |_| leader.succession.is_idle()).is_some());
+    assert!(followers(&cluster, id).iter().any(|seat| seat.place == to), "{:?}", groups(&cluster));
+    assert_eq!(leader.shard.unsettled().len(), 0);
+}
+
+#[test]
 fn a_member_that_is_gone_from_a_shard_that_is_up_is_replaced_there() {
     let cluster = with_items();
     let (id, [(lost, _), _]) = any_followers(&cluster);
