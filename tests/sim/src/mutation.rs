@@ -83,7 +83,7 @@ pub static TABLE: [Row; 58] = [
     row(22, storage::FAILED_APPEND_PASSED_OVER, 26),
     row(1, storage::ACKNOWLEDGED_UNFLUSHED, 3),
     row(0, storage::MARK_OVERRUN, 0),
-    row(0, partition::LATE_DROP_OBEYED, 30),
+    row(0, partition::LATE_DROP_OBEYED, 7),
     row(24, partition::SERVES_AFTER_SPLIT, 1),
     row(24, partition::OUTCOMES_LOST_IN_SPLIT, 7),
     row(24, partition::CLOCK_LOST_IN_SPLIT, 9),
