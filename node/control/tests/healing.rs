@@ -679,21 +679,17 @@ fn of_two_nodes_that_are_down_only_one_is_removed_if_a_group_has_members_on_both
 fn the_move_of_a_member_that_is_not_there_is_proven_at_once() {
     let cluster = with_table();
     let (id, [(moved, to), (heir, _)]) = any_followers(&cluster);
-    assert!(
-        cluster
-            .run(cluster.machine(moved.place.node.0).shard.drop_partition(id, Generation(1), None))
-            .is_ok()
-    );
+    let machine = cluster.machine(moved.place.node.0);
+    assert!(cluster.run(machine.shard.drop_partition(id, Generation(1), None)).is_ok());
     // The next leader never hears of it.
     let order = PassLead { partition: id, generation: Generation(1), to: heir.member };
     assert!(cluster.machine(cluster.leader(id)).succession.pass_lead(&order).is_ok());
     assert!(cluster.until(SECOND, |cluster| cluster.led_by(id) == Some(heir.place.node.0)).is_some());
 
     cluster.replace(id, &moved, to, MemberKind::Storage);
-    let leader = cluster.machine(heir.place.node.0);
-    assert!(cluster.until(PATIENCE, |_| leader.succession.is_idle()).is_some());
-    assert!(followers(&cluster, id).iter().any(|seat| seat.place == to), "{:?}", groups(&cluster));
-    assert_eq!(leader.shard.unsettled().len(), 0);
+    let is_moved = |cluster: &Cluster| followers(cluster, id).iter().any(|seat| seat.place == to);
+    assert!(cluster.until(PATIENCE, is_moved).is_some(), "{:?}", groups(&cluster));
+    assert!(cluster.until(SECOND / 10, |cluster| cluster.unsettled() == 0).is_some());
 }
 
 #[test]
