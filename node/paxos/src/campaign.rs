@@ -218,7 +218,13 @@ impl Replica {
     }
 
     /// A ballot was refused. If somebody has promised a greater one, it is useless to continue.
-    pub(crate) fn on_nack<F: Facts>(&mut self, step: &mut Step<'_, F>, ballot: Ballot, promised: Ballot) {
+    pub(crate) fn on_nack<F: Facts>(
+        &mut self,
+        step: &mut Step<'_, F>,
+        from: MemberId,
+        ballot: Ballot,
+        promised: Ballot,
+    ) {
         if promised.round > ROUND_MAX && !trap!(step.facts, RoundUnbounded) {
             return;
         }
@@ -227,8 +233,22 @@ impl Replica {
             Role::Campaigning(_) | Role::Leading(_) => {
                 if ballot == self.promised && promised > ballot {
                     self.give_up(step, promised);
+                } else if ballot == self.promised {
+                    self.have_released(step, from, promised);
                 }
             }
+        }
+    }
+
+    /// A member refuses because it is bound to `leader`. If that one has promised this candidate, it leads no longer, and
+    /// is asked to release the member. Probes see to that too, but only if the candidate's own log names it and that member.
+    fn have_released<F: Facts>(&mut self, step: &mut Step<'_, F>, bound: MemberId, leader: Ballot) {
+        let is_probed =
+            self.log.configuration().contains(self.id()) && self.possible_voters().any(|id| id == bound);
+        let Some(campaign) = self.campaigning() else { return };
+        let (former, ballot) = (MemberId(leader.replica), campaign.ballot);
+        if !is_probed && campaign.promises.iter().any(|promise| promise.from == former) {
+            self.send(step, former, Message::ProbeReply { ballot, leader });
         }
     }
 

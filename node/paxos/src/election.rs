@@ -179,7 +179,7 @@ impl Replica {
 
     /// The members, and those that a change at the end of the log adds. That change may be chosen already, and the
     /// members that it removes may be gone for good.
-    fn possible_voters(&self) -> impl Iterator<Item = MemberId> + use<> {
+    pub(crate) fn possible_voters(&self) -> impl Iterator<Item = MemberId> + use<> {
         let present = *self.log.configuration();
         let next = self.log.pending().copied().into_iter().flat_map(|next| next.members());
         let added = next.filter(move |member| !present.contains(member.id));

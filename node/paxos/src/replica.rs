@@ -226,7 +226,7 @@ impl Replica {
             }
             Message::Accepted { ballot, upto, epoch } => self.on_accepted(step, from, ballot, upto, epoch),
             Message::Behind { ballot, chosen } => self.on_behind(step, from, ballot, chosen),
-            Message::Nack { ballot, promised } => self.on_nack(step, ballot, promised),
+            Message::Nack { ballot, promised } => self.on_nack(step, from, ballot, promised),
             Message::Commit { chosen } => self.on_commit(step, chosen),
             Message::Probe { ballot } => self.on_probe(step, from, ballot),
             Message::ProbeReply { ballot, leader } => {

@@ -48,6 +48,15 @@ fn no_random_walk_breaks_an_invariant_and_every_group_comes_back() {
     walk_all(&Plan::default(), seeds(3000));
 }
 
+/// A member is bound to a damaged leader that has stopped, and the candidate does not probe it. The member is new in the
+/// first walk, and the candidate in the second.
+#[test]
+fn walks_that_failed_once_pass() {
+    for seed in [33_131, 141_575] {
+        walk_all(&Plan::default(), seed..seed + 1);
+    }
+}
+
 #[test]
 fn no_random_walk_of_a_growing_group_breaks_an_invariant() {
     let seeds = seeds(1000);
