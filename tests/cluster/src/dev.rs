@@ -15,6 +15,9 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
+/// What a node says whose only copy of the catalogue lacks something: it will never be ready by itself.
+const ACCEPT_LOSS: &str = "recover 0 --accept-loss";
+const LOSS_NOTICED_WITHIN: Duration = Duration::from_secs(2);
 /// Far more than a start takes on a busy machine; only benches check times.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const STOPPED_WITHIN: Duration = Duration::from_secs(60);
@@ -74,7 +77,7 @@ impl Dev {
     /// The same where it may end at once.
     ///
     /// # Errors
-    /// How it ended, if it did so before it was ready.
+    /// How it ended, if it did so before it was ready. It is killed if it waits for somebody to accept a loss of data.
     pub fn try_start(data: &Path, arguments: &[&str]) -> Result<Dev, Exit> {
         let started = Instant::now();
         let mut child = Command::new(binary::evenkeel())
@@ -91,7 +94,14 @@ impl Dev {
         let (speaking, silent) = mpsc::channel();
         listen(child.stdout.take().expect("piped"), said.clone(), speaking.clone(), Some(ready));
         listen(child.stderr.take().expect("piped"), said.clone(), speaking, None);
-        let heard = is_ready.recv_timeout(READY_WITHIN);
+        let has_lost = || said.lock().expect("no listener panics").contains(ACCEPT_LOSS);
+        let heard = loop {
+            match is_ready.recv_timeout(LOSS_NOTICED_WITHIN) {
+                Err(mpsc::RecvTimeoutError::Timeout) if !has_lost() && started.elapsed() < READY_WITHIN => {}
+                heard => break heard,
+            }
+        };
+        let has_lost = has_lost();
         let mut dev = Dev {
             child,
             data: data.to_owned(),
@@ -103,6 +113,7 @@ impl Dev {
         match heard {
             Ok(_) => Ok(dev),
             Err(mpsc::RecvTimeoutError::Disconnected) => Err(dev.wait()),
+            Err(mpsc::RecvTimeoutError::Timeout) if has_lost => Err(dev.kill()),
             Err(mpsc::RecvTimeoutError::Timeout) => panic!("not ready after 60 s: {}", dev.said()),
         }
     }
