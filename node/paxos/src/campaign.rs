@@ -26,6 +26,8 @@ pub(crate) struct Campaign {
     written: Token,
     asked: Vec<MemberId>,
     promises: Vec<Promised>,
+    /// The leader that a member is bound to which has refused, and which this candidate does not probe.
+    binder: Option<Ballot>,
     /// Set when phase 1 is won: the log that is being fetched.
     adopting: Option<Adoption>,
 }
@@ -73,6 +75,7 @@ impl Replica {
             written,
             asked: Vec::new(),
             promises: Vec::new(),
+            binder: None,
             adopting: None,
         }));
         self.wake = Some(step.now.after(step.facts.settings().election_round_ns));
@@ -116,6 +119,7 @@ impl Replica {
             let entries = entries.to_vec();
             campaign.promises.push(Promised { from, chosen, configuration, after, entries });
         }
+        self.have_released(step);
         self.judge(step);
     }
 
@@ -233,22 +237,24 @@ impl Replica {
             Role::Campaigning(_) | Role::Leading(_) => {
                 if ballot == self.promised && promised > ballot {
                     self.give_up(step, promised);
-                } else if ballot == self.promised {
-                    self.have_released(step, from, promised);
+                } else if ballot == self.promised && !self.probes(from) {
+                    let Some(campaign) = self.campaigning() else { return };
+                    campaign.binder = Some(promised);
+                    self.have_released(step);
                 }
             }
         }
     }
 
-    /// A member refuses because it is bound to `leader`. If that one has promised this candidate, it leads no longer, and
-    /// is asked to release the member. Probes see to that too, but only if the candidate's own log names it and that member.
-    fn have_released<F: Facts>(&mut self, step: &mut Step<'_, F>, bound: MemberId, leader: Ballot) {
-        let is_probed =
-            self.log.configuration().contains(self.id()) && self.possible_voters().any(|id| id == bound);
-        let Some(campaign) = self.campaigning() else { return };
-        let (former, ballot) = (MemberId(leader.replica), campaign.ballot);
-        if !is_probed && campaign.promises.iter().any(|promise| promise.from == former) {
-            self.send(step, former, Message::ProbeReply { ballot, leader });
+    /// A leader that has promised this candidate leads no longer. If a member is still bound to it, it is asked to release
+    /// that member, as it would be in answer to a probe.
+    fn have_released<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+        let Some(Campaign { ballot, promises, binder, .. }) = self.campaigning() else { return };
+        let has_promised =
+            |leader: &mut Ballot| promises.iter().any(|promise| promise.from.0 == leader.replica);
+        if let Some(leader) = binder.take_if(has_promised) {
+            let message = Message::ProbeReply { ballot: *ballot, leader };
+            self.send(step, MemberId(leader.replica), message);
         }
     }
 

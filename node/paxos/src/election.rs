@@ -105,6 +105,11 @@ impl Replica {
         self.wake = Some(step.now.after(step.facts.settings().election_round_ns));
     }
 
+    /// Whether this member asks another one about the leader before it stands.
+    pub(crate) fn probes(&self, other: MemberId) -> bool {
+        self.log.configuration().contains(self.id()) && self.possible_voters().any(|id| id == other)
+    }
+
     pub(crate) fn on_probe<F: Facts>(&mut self, step: &mut Step<'_, F>, from: MemberId, ballot: Ballot) {
         let leader = match &self.role {
             Role::Leading(leading) if self.holds_lease(step) => leading.ballot,
@@ -179,7 +184,7 @@ impl Replica {
 
     /// The members, and those that a change at the end of the log adds. That change may be chosen already, and the
     /// members that it removes may be gone for good.
-    pub(crate) fn possible_voters(&self) -> impl Iterator<Item = MemberId> + use<> {
+    fn possible_voters(&self) -> impl Iterator<Item = MemberId> + use<> {
         let present = *self.log.configuration();
         let next = self.log.pending().copied().into_iter().flat_map(|next| next.members());
         let added = next.filter(move |member| !present.contains(member.id));
