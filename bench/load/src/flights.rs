@@ -147,7 +147,8 @@ impl<S: Session> Flights<S> {
         let began = self.began.elapsed();
         let due_at = due.unwrap_or(began);
         self.interval.borrow_mut().begin(began.saturating_sub(due_at));
-        let result = self.persist(&operation, began).await;
+        // In a box: a task is copied several times as it is made, and a session's futures may have kilobytes.
+        let result = Box::pin(self.persist(&operation, began)).await;
         let ended = self.began.elapsed();
         let has_failed = result.is_err();
         self.in_flight.borrow_mut().remove(&number);
