@@ -4,7 +4,7 @@
 //! Whoever asks decides how often, and what a refusal means.
 
 use crate::client::Inner;
-use crate::connection::LaneChoice;
+use crate::connection::{Connection, LaneChoice};
 use crate::limits::{CONNECT_PATIENCE, CONNECT_TIMEOUT};
 use crate::links::Link;
 use crate::pending::lock;
@@ -71,6 +71,12 @@ pub(crate) fn microseconds_until(deadline: Instant) -> u64 {
     u64::try_from(left.as_micros()).unwrap_or(u64::MAX).max(1)
 }
 
+/// The connection of a link, unless making it takes so long that another one should be tried.
+pub(crate) async fn connected(link: &Arc<Link>) -> Result<Arc<Connection>, String> {
+    let late = |_| format!("no connection within {CONNECT_PATIENCE:?}");
+    timeout(CONNECT_PATIENCE, link.connection()).await.map_err(late)?.map_err(|failure| failure.to_string())
+}
+
 /// Sends a request over a link, which is connected if need be, and waits for the answer. `sent` becomes true before the
 /// first byte can arrive. Failures are told in words.
 pub(crate) async fn exchange(
@@ -81,10 +87,7 @@ pub(crate) async fn exchange(
 ) -> Result<Frame, String> {
     let connection = match link.up() {
         Some(connection) => connection,
-        None => timeout(CONNECT_PATIENCE, link.connection())
-            .await
-            .map_err(|_| format!("no connection within {CONNECT_PATIENCE:?}"))?
-            .map_err(|failure| failure.to_string())?,
+        None => connected(link).await?,
     };
     connection.request(lane, encode, sent).await.map_err(|lost| lost.to_string())
 }

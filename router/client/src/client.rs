@@ -3,13 +3,14 @@
 use crate::call::{Manner, random};
 use crate::config::ClientConfig;
 use crate::connection::{Dialer, quic_config};
+use crate::endpoint::Endpoint;
 use crate::error::{ConnectError, Error};
 use crate::feeds::FeedShard;
 use crate::felt::{Felt, run_teller};
 use crate::heard::Heard;
 use crate::hedge::Hedging;
 use crate::holders::Holders;
-use crate::limits::{CATALOGUE_READ_TIMEOUT, DATAGRAM_RECEIVED_BYTES_MAX, TIMEOUT_MAX};
+use crate::limits::{CATALOGUE_READ_TIMEOUT, TIMEOUT_MAX};
 use crate::links::Links;
 use crate::lookups::Lookups;
 use crate::mirror::{Mirror, run_asker, run_follower};
@@ -20,10 +21,6 @@ use crate::timing::{OperationLatencies, Timing};
 use crate::tokens::Tokens;
 use crate::trace::Trace;
 use evenkeel_caller::RetryBudget;
-use quinn::{Endpoint, EndpointConfig, TokioRuntime, VarInt};
-use socket2::{Domain, Protocol, Socket, Type};
-use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -224,7 +221,7 @@ impl Client {
     /// way fail.
     pub async fn close(&self) {
         self.owner.end();
-        self.inner().links.dialer().endpoint().wait_idle().await;
+        self.inner().links.dialer().endpoint().closed().await;
     }
 
     pub(crate) fn inner(&self) -> &Inner {
@@ -245,7 +242,7 @@ impl Inner {
     fn close(&self) {
         self.closed.store(true, Ordering::Relaxed);
         self.mirror.close();
-        self.links.dialer().endpoint().close(VarInt::from_u32(0), b"");
+        self.links.dialer().endpoint().close();
     }
 }
 
@@ -312,29 +309,7 @@ impl Drop for Owner {
 pub(crate) fn dialer(config: &ClientConfig, counters: Arc<Counters>) -> Result<Dialer, Error> {
     // What no connection can use is refused now.
     quic_config(config.tls.get()).map_err(Error::invalid)?;
-    let endpoint = endpoint()
+    let endpoint = Endpoint::bind(counters.clone())
         .map_err(|error| Error::Unavailable { message: format!("no UDP socket can be opened: {error}") })?;
     Ok(Dialer::new(endpoint, config.tls.clone(), config.cluster, random(), counters))
-}
-
-/// An endpoint on a socket for both families, or for IPv4 where there is no IPv6.
-fn endpoint() -> io::Result<Endpoint> {
-    let socket = socket(Domain::IPV6, (Ipv6Addr::UNSPECIFIED, 0).into())
-        .or_else(|_| socket(Domain::IPV4, (Ipv4Addr::UNSPECIFIED, 0).into()))?;
-    let mut config = EndpointConfig::default();
-    config.max_udp_payload_size(DATAGRAM_RECEIVED_BYTES_MAX).expect("at least 1200 bytes");
-    #[cfg(unix)]
-    let socket = Arc::new(crate::socket::Socket::new(socket.into())?);
-    #[cfg(not(unix))]
-    let socket = quinn::Runtime::wrap_udp_socket(&TokioRuntime, socket.into())?;
-    Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
-}
-
-fn socket(domain: Domain, address: SocketAddr) -> io::Result<Socket> {
-    let socket = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
-    if domain == Domain::IPV6 {
-        socket.set_only_v6(false)?;
-    }
-    socket.bind(&address.into())?;
-    Ok(socket)
 }

@@ -1,17 +1,17 @@
 //! A connection to one shard of a node: two lanes, and the requests under way on them.
 
 use crate::abreast::first;
+use crate::endpoint::{Endpoint, Lane, Line};
 use crate::identity::ClientTls;
-use crate::lane::{Lane, run_reader};
 use crate::limits::{
     CONNECT_HEAD_START, CONNECT_TIMEOUT, CONNECTION_UNACKNOWLEDGED_BYTES_MAX, CONNECTION_WINDOW_BYTES,
     DATAGRAM_SENT_BYTES_MAX, IDLE_TIMEOUT_MS, INITIAL_ROUND_TRIP, INITIAL_WINDOW_BYTES, KEEP_ALIVE,
     LANE_WINDOW_BYTES, PACKETS_UNACKNOWLEDGED_MAX, REQUESTS_IN_FLIGHT_MAX, SILENT_TICKS_MAX,
     SMALL_BODY_BYTES_MAX, WATCH_TICK,
 };
-use crate::pending::{Lost, Pending, lock};
+use crate::pending::{Errand, Lost, lock};
 use crate::statistics::Counters;
-use crate::tls::{self, SERVER_NAME};
+use crate::tls::SERVER_NAME;
 use bytes::Bytes;
 use evenkeel_caller::Target;
 use evenkeel_model::{ClusterId, Place};
@@ -21,10 +21,7 @@ use evenkeel_wire::{
 };
 use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::QuicClientConfig;
-use quinn::{
-    AckFrequencyConfig, ClientConfig, ConnectionError, Endpoint, IdleTimeout, MtuDiscoveryConfig,
-    TransportConfig, VarInt,
-};
+use quinn::{AckFrequencyConfig, ClientConfig, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -33,10 +30,6 @@ use std::time::Instant;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, sleep_until, timeout};
 
-/// Codes with which the client closes connections, the same as the nodes'.
-const CLOSE_UNWANTED: VarInt = VarInt::from_u32(2);
-const CLOSE_MALFORMED: VarInt = VarInt::from_u32(1);
-
 /// Which lane a request takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LaneChoice {
@@ -44,38 +37,6 @@ pub(crate) enum LaneChoice {
     BySize,
     /// The bulk lane: the answer is expected to be large.
     Bulk,
-}
-
-/// What the tasks of a connection share with its users.
-pub(crate) struct Shared {
-    pub(crate) quic: quinn::Connection,
-    pub(crate) pending: Pending,
-    pub(crate) counters: Arc<Counters>,
-}
-
-impl Shared {
-    /// Gives the connection up.
-    pub(crate) fn lose(&self, reason: &(impl Display + ?Sized)) {
-        if self.pending.lose(&self.cause(reason)) {
-            self.counters.connections_lost.add(1);
-        }
-        self.quic.close(CLOSE_UNWANTED, b"");
-    }
-
-    /// Why the connection has ended, if the node or the network ended it; otherwise the reason given.
-    fn cause(&self, reason: &(impl Display + ?Sized)) -> String {
-        match self.quic.close_reason() {
-            None | Some(ConnectionError::LocallyClosed) => reason.to_string(),
-            Some(ended) => tls::reason(&ended),
-        }
-    }
-
-    /// The node has sent something that is not a frame.
-    pub(crate) fn malformed(&self, error: &evenkeel_wire::FrameError) {
-        self.counters.malformed_frames.add(1);
-        self.quic.close(CLOSE_MALFORMED, error.to_string().as_bytes());
-        self.lose(error);
-    }
 }
 
 /// What a node said about itself and its cluster.
@@ -101,28 +62,26 @@ impl From<&ArchivedWelcome> for Greeting {
     }
 }
 
-/// A connection from its beginning on. Dropping it closes it: its tasks hold the streams, and end then.
-struct Open(Arc<Shared>);
+/// A connection from its beginning on. Dropping it closes it.
+struct Open(Arc<Line>);
 
 impl Deref for Open {
-    type Target = Shared;
+    type Target = Arc<Line>;
 
-    fn deref(&self) -> &Shared {
+    fn deref(&self) -> &Arc<Line> {
         &self.0
     }
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
-        self.0.quic.close(CLOSE_UNWANTED, b"");
+        self.0.lose("the connection is not wanted any more");
     }
 }
 
 /// A greeted connection. Dropping it closes it.
 pub(crate) struct Connection {
-    shared: Open,
-    small: Arc<Lane>,
-    bulk: Arc<Lane>,
+    line: Open,
     in_flight: Semaphore,
     greeting: Greeting,
 }
@@ -235,35 +194,22 @@ impl Dialer {
 
     async fn dial_one(&self, address: SocketAddr, name: &str) -> Result<Connection, ConnectFailure> {
         let config = quic_config(self.tls.get()).map_err(ConnectFailure::new)?;
-        let connecting = self.endpoint.connect_with(config, address, name);
-        let quic = connecting.map_err(ConnectFailure::new)?.await.map_err(ended)?;
-        let shared = Shared { quic, pending: Pending::default(), counters: self.counters.clone() };
-        let shared = Open(Arc::new(shared));
-        let small = open_lane(&shared.0).await?;
-        let bulk = open_lane(&shared.0).await?;
-        let greeting = match self.greet(&shared, &small).await {
-            Ok(greeting) => greeting,
-            Err(failure) => {
-                shared.lose(&failure);
-                return Err(failure);
-            }
-        };
-        tokio::spawn(watch(shared.0.clone(), small.clone(), self.started));
-        let in_flight = Semaphore::new(REQUESTS_IN_FLIGHT_MAX);
-        Ok(Connection { shared, small, bulk, in_flight, greeting })
+        let line = Open(self.endpoint.connect(config, address, name));
+        let greeting = self.greet(&line).await?;
+        tokio::spawn(watch(line.clone(), self.started));
+        Ok(Connection { line, in_flight: Semaphore::new(REQUESTS_IN_FLIGHT_MAX), greeting })
     }
 
-    async fn greet(&self, shared: &Shared, lane: &Lane) -> Result<Greeting, ConnectFailure> {
+    async fn greet(&self, line: &Arc<Line>) -> Result<Greeting, ConnectFailure> {
         let hello = Hello {
             cluster: self.cluster,
             version_min: PROTOCOL_VERSION_MIN,
             version_max: PROTOCOL_VERSION,
             incarnation: self.incarnation,
         };
-        let waiter = shared.pending.wait().map_err(ConnectFailure::new)?;
+        let waiter = line.pending.wait().map_err(ConnectFailure::new)?;
         let timeout_us = u64::try_from(CONNECT_TIMEOUT.as_micros()).expect("seconds fit");
-        let sent = lane.send(encode(&hello, waiter.id(), timeout_us));
-        sent.map_err(|error| ConnectFailure::new(shared.cause(&error)))?;
+        line.send(Lane::Small, encode(&hello, waiter.id(), timeout_us));
         let answer = waiter.await.map_err(ConnectFailure::new)?;
         if answer.header.kind == Kind::Refusal as u16 {
             let refusal = decode::<Refusal>(&answer).map_err(ConnectFailure::new)?;
@@ -286,49 +232,32 @@ impl Dialer {
     }
 }
 
-/// The failure of a connection that ended before it could be used.
-fn ended(error: ConnectionError) -> ConnectFailure {
-    ConnectFailure::new(tls::reason(&error))
-}
-
-async fn open_lane(shared: &Arc<Shared>) -> Result<Arc<Lane>, ConnectFailure> {
-    let (send, receive) = shared.quic.open_bi().await.map_err(ended)?;
-    let lane = Arc::new(Lane::new(send));
-    tokio::spawn(run_reader(receive, shared.clone()));
-    tokio::spawn(lane.clone().run_writer(shared.clone()));
-    Ok(lane)
-}
-
 /// Gives the connection up if the node owes answers and shows no sign of life. While nobody waits for any, this only keeps it
-/// alive. Ends with the connection.
-async fn watch(shared: Arc<Shared>, lane: Arc<Lane>, started: Instant) {
-    let received = || shared.quic.stats().udp_rx.datagrams;
+/// alive. Ends soon after the connection.
+async fn watch(line: Arc<Line>, started: Instant) {
     // A live node acknowledges this, however long its answers take.
-    let ping = || lane.send(encode(&Ping {}, 0, 0)).unwrap_or_else(|error| shared.lose(&error));
-    let (mut heard, mut silent) = (received(), 0);
-    loop {
-        if !shared.pending.is_waiting() {
+    let ping = || line.send(Lane::Small, encode(&Ping {}, 0, 0));
+    let (mut heard, mut silent) = (line.heard(), 0);
+    while !line.pending.is_lost() {
+        if !line.pending.is_waiting() {
             tokio::select! {
-                () = shared.pending.until_waiting() => (heard, silent) = (received(), 0),
+                () = line.pending.until_waiting() => (heard, silent) = (line.heard(), 0),
                 () = sleep_until(next_keep_alive(started, Instant::now()).into()) => {
                     ping();
                     continue;
                 }
-                _ = shared.quic.closed() => return,
             }
         }
-        tokio::select! {
-            () = sleep(WATCH_TICK) => {}
-            _ = shared.quic.closed() => return,
-        }
-        let now = received();
-        if now != heard || !shared.pending.is_waiting() {
+        sleep(WATCH_TICK).await;
+        line.pending.give_up_late_errands(tokio::time::Instant::now());
+        let now = line.heard();
+        if now != heard || !line.pending.is_waiting() {
             (heard, silent) = (now, 0);
             continue;
         }
         silent += 1;
         if silent >= SILENT_TICKS_MAX {
-            return shared.lose("the node shows no sign of life");
+            return line.lose("the node shows no sign of life");
         }
         ping();
     }
@@ -346,7 +275,12 @@ impl Connection {
     }
 
     pub(crate) fn is_lost(&self) -> bool {
-        self.shared.pending.is_lost()
+        self.line.pending.is_lost()
+    }
+
+    /// See [`Line::run`].
+    pub(crate) fn run(&self, errand: Arc<dyn Errand>) {
+        self.line.run(errand);
     }
 
     /// Sends the frame that `encode` makes for a request id, and waits for its answer. `sent` becomes true
@@ -358,15 +292,13 @@ impl Connection {
         sent: &mut bool,
     ) -> Result<Frame, Lost> {
         let _permit = self.in_flight.acquire().await.expect("the semaphore is never closed");
-        let waiter = self.shared.pending.wait()?;
+        let waiter = self.line.pending.wait()?;
         let frame = encode(waiter.id());
         let is_bulk = choice == LaneChoice::Bulk || frame.len() > HEADER_BYTES + SMALL_BODY_BYTES_MAX;
-        let lane = if is_bulk { &self.bulk } else { &self.small };
-        lane.ready().await;
+        let lane = if is_bulk { Lane::Bulk } else { Lane::Small };
+        self.line.ready(lane).await;
         *sent = true;
-        if let Err(error) = lane.send(frame) {
-            self.shared.lose(&error);
-        }
+        self.line.send(lane, frame);
         waiter.await
     }
 }

@@ -35,7 +35,8 @@
 //! | of a [`Transaction`] | all of it may be made or nothing; its items may be locked for some seconds |
 //!
 //! **Runtime.** A client's connections run on the tokio runtime on which [`Client::connect`] was called.
-//! It may be used from others, at the price of a hop between threads.
+//! It may be used from others, at the price of a hop between threads. One task sends and receives for all of them, so who
+//! needs more than one processor can encrypt connects a client for each thread, as routers do.
 //!
 //! This crate knows nothing of HTTP, of logs and of replication.
 
@@ -50,6 +51,7 @@ mod client;
 mod config;
 mod connection;
 mod encoded;
+mod endpoint;
 mod error;
 mod feeds;
 mod felt;
@@ -63,7 +65,6 @@ mod holders;
 mod identity;
 mod indexes;
 mod items;
-mod lane;
 mod lanes;
 pub mod limits;
 mod links;
@@ -81,8 +82,6 @@ mod router_seed;
 mod seeds;
 mod servers;
 mod shares;
-#[cfg(unix)]
-mod socket;
 mod statistics;
 mod tables;
 #[cfg(feature = "testing")]

@@ -20,7 +20,8 @@ pub const PARTITIONS_COUNTED_MAX: usize = 64;
 pub const HEARD_LATELY: Duration = Duration::from_secs(5);
 /// Bodies above this go by the bulk lane, so that small requests do not wait behind them.
 pub const SMALL_BODY_BYTES_MAX: usize = 16 * 1024;
-/// Pieces of a stream taken from the connection at once.
+/// Without effect.
+#[deprecated = "all that has come on a stream is taken at once"]
 pub const CHUNKS_PER_READ: usize = 32;
 
 /// How long the handshake with one node may take.
@@ -57,9 +58,17 @@ pub const PACKETS_UNACKNOWLEDGED_MAX: u32 = 4;
 /// Largest datagram that nodes may send. They find the size by probing, and send none larger than this
 /// themselves.
 pub const DATAGRAM_RECEIVED_BYTES_MAX: u16 = 8952;
-/// Largest datagram sent, found out by probing. quinn hands ten datagrams to the kernel at once, and what
-/// exceeds the payload of one UDP packet in sum is dropped without a word.
+/// Largest datagram sent, found out by probing.
 pub const DATAGRAM_SENT_BYTES_MAX: u16 = 6500;
+/// Most datagrams that are handed to the kernel at once. What exceeds the payload of one UDP packet in sum is dropped without
+/// a word.
+pub(crate) const DATAGRAMS_PER_TRANSMIT: usize = 10;
+/// How often one connection does so before others have their turn.
+pub(crate) const TRANSMITS_PER_TURN: usize = 2;
+/// Most bytes of datagrams that the kernel puts together for the client.
+pub(crate) const RECEIVED_BYTES_MAX: usize = 64 * 1024;
+/// How many of these are taken before other tasks have their turn.
+pub(crate) const RECEIVES_PER_TURN: usize = 16;
 
 /// How many partitions a client remembers, unless the configuration says otherwise.
 pub const CACHED_ROUTES_DEFAULT: usize = 100_000;
@@ -108,7 +117,7 @@ const _: () = assert!(SERVERS_PAUSE.as_millis() < SERVERS_ASKED_EVERY.as_millis(
 const _: () = assert!(LANE_WINDOW_BYTES <= CONNECTION_WINDOW_BYTES);
 // RFC 9000, section 18.2: every endpoint takes datagrams of 1200 bytes.
 const _: () = assert!(DATAGRAM_RECEIVED_BYTES_MAX >= 1200 && DATAGRAM_SENT_BYTES_MAX >= 1200);
-const _: () = assert!(10 * DATAGRAM_SENT_BYTES_MAX as usize <= 65_507);
+const _: () = assert!(DATAGRAMS_PER_TRANSMIT * DATAGRAM_SENT_BYTES_MAX as usize <= 65_507);
 // A window that losses have cut to a quarter is still acknowledged as soon as it is full, not after a delay.
 const _: () = assert!(
     (PACKETS_UNACKNOWLEDGED_MAX as u64 + 1) * DATAGRAM_SENT_BYTES_MAX as u64 <= INITIAL_WINDOW_BYTES / 4

@@ -1,25 +1,26 @@
 //! Look-ups: each request for items asks a metadata server once where its partition is, whether the client knows the way or
 //! not.
 //!
-//! All that ask a server in one turn of the loop go in one message. Who knows the way does not wait for the answer, which
+//! All that ask a server before the endpoint's next turn go in one message. Who knows the way does not wait for the answer, which
 //! refreshes the cache all the same. So servers have the same to do whatever the caches hold.
 //!
 //! If the core to which a request goes is a server, the look-up that leaves with the request goes there too. Then both travel
 //! in one datagram, as do the answers, and the client is woken once. If the request is a write, or that core is no server, the
 //! look-up says that nobody waits. Then the server lets the answer travel with a later one.
 
-use crate::ask::{Failure, exchange, microseconds_until, refusal};
-use crate::connection::LaneChoice;
+use crate::ask::{Failure, connected, microseconds_until, refusal};
 use crate::limits::{LOOK_UPS_AT_ONCE_MAX, LOOK_UPS_WAITING_MAX};
 use crate::links::{Link, Links};
-use crate::pending::lock;
+use crate::pending::{Errand, Unanswered, lock};
 use crate::servers::Servers;
 use crate::statistics::Counters;
+use bytes::Bytes;
 use evenkeel_caller::{Answered, Effect, Outcome, RouteCache};
 use evenkeel_wire::message::{LOOK_UPS_UNAWAITED_US, LookUp, LookUps, LookedUp, Sought};
 use evenkeel_wire::{Frame, RefusalCode, decode, encode};
 use std::fmt::Display;
 use std::pin::pin;
+use std::ptr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::Notify;
@@ -51,17 +52,15 @@ pub(crate) struct Lookups {
     pub(crate) servers: Servers,
     links: Arc<Links>,
     counters: Arc<Counters>,
-    /// What is asked in this turn of the loop, a message each.
-    gathering: Mutex<Vec<Gathering>>,
+    /// The messages that have not left yet, and their questions so far.
+    gathering: Mutex<Vec<(Arc<Batch>, Questions)>>,
     /// How many questions wait for answers.
     waiting: AtomicUsize,
 }
 
-/// The questions of one turn of the loop for one server.
-struct Gathering {
-    batch: Arc<Batch>,
-    is_sure: bool,
-    questions: Vec<Question>,
+/// The questions of one message.
+struct Questions {
+    each: Vec<Question>,
     /// The names of all their tables, one after the other.
     tables: String,
     /// All their keys.
@@ -79,11 +78,14 @@ struct Question {
     key_end: usize,
 }
 
-/// What has become of questions that were gathered.
-#[derive(Default)]
+/// One message to a server, and what has become of it.
 struct Batch {
+    lookups: Arc<Lookups>,
     /// The server that is asked, if any is known.
     server: Option<Arc<Link>>,
+    is_sure: bool,
+    /// From when on no more are added.
+    questions: OnceLock<Questions>,
     answers: OnceLock<Result<Vec<Answered>, Failure>>,
     are_there: Notify,
 }
@@ -111,12 +113,12 @@ impl Lookups {
         }
     }
 
-    /// Asks a metadata server, together with all others who ask it before the loop comes round. Nobody has to wait for the
+    /// Asks a metadata server, together with all others who ask it before the message leaves. Nobody has to wait for the
     /// answer: it refreshes the cache by itself.
     pub(crate) fn ask(self: &Arc<Self>, asking: Asking<'_>, look_up: LookUp<'_>, deadline: Instant) -> Asked {
         self.counters.lookups.add(1);
         if self.waiting.load(Ordering::Relaxed) >= LOOK_UPS_WAITING_MAX {
-            return Asked::refused();
+            return self.refused();
         }
         let (server, is_sure) = (self.servers.pick(asking), asking.is_sure());
         let is_urgent = match asking {
@@ -125,80 +127,69 @@ impl Lookups {
             }
             Asking::Usual | Asking::Surely | Asking::Further(_) => true,
         };
+        self.waiting.fetch_add(1, Ordering::Relaxed);
         let mut gathering = lock(&self.gathering);
-        let open = gathering.iter().position(|open| open.is_for(server.as_ref(), is_sure));
+        let open = gathering.iter().rposition(|(batch, questions)| {
+            batch.is_for(server.as_ref(), is_sure) && questions.each.len() < LOOK_UPS_AT_ONCE_MAX
+        });
         let at = open.unwrap_or_else(|| {
-            let new = Gathering::new(server, is_sure, deadline);
-            // Its turn comes after that of all tasks that are ready now.
-            self.links.spawn(self.clone().send_gathered(new.batch.clone()));
-            gathering.push(new);
+            gathering.push((self.batch(server, is_sure), Questions::new(deadline)));
             gathering.len() - 1
         });
-        let asked = gathering[at].add(look_up, deadline);
-        gathering[at].is_urgent |= is_urgent;
-        if gathering[at].questions.len() == LOOK_UPS_AT_ONCE_MAX {
-            let full = gathering.swap_remove(at);
-            self.links.spawn(self.clone().send(full));
+        let (batch, questions) = &mut gathering[at];
+        let asked = Asked { batch: batch.clone(), place: questions.add(look_up, deadline) };
+        questions.is_urgent |= is_urgent;
+        drop(gathering);
+        if open.is_none() {
+            self.send(asked.batch.clone());
         }
         asked
     }
 
-    async fn send_gathered(self: Arc<Self>, batch: Arc<Batch>) {
-        // It has left before if it was full.
-        if let Some(gathered) = self.take_gathered(&batch) {
-            self.send(gathered).await;
-        }
+    fn batch(self: &Arc<Self>, server: Option<Arc<Link>>, is_sure: bool) -> Arc<Batch> {
+        let (questions, answers, are_there) = Default::default();
+        Arc::new(Batch { lookups: self.clone(), server, is_sure, questions, answers, are_there })
     }
 
-    fn take_gathered(&self, batch: &Arc<Batch>) -> Option<Gathering> {
-        let mut gathering = lock(&self.gathering);
-        let at = gathering.iter().position(|open| Arc::ptr_eq(&open.batch, batch))?;
-        Some(gathering.swap_remove(at))
+    /// A question that is not sent.
+    fn refused(self: &Arc<Self>) -> Asked {
+        let message = format!("{LOOK_UPS_WAITING_MAX} look-ups wait for answers of metadata servers already");
+        let batch = self.batch(None, false);
+        batch.tell(Err(Failure { outcome: Outcome::Refusal(RefusalCode::Overloaded), message }));
+        Asked { batch, place: 0 }
     }
 
-    async fn send(self: Arc<Self>, gathered: Gathering) {
-        let count = gathered.questions.len();
-        self.waiting.fetch_add(count, Ordering::Relaxed);
-        let answers = self.answers(&gathered).await;
-        self.waiting.fetch_sub(count, Ordering::Relaxed);
-        // Nobody else sets them.
-        let _ = gathered.batch.answers.set(answers);
-        gathered.batch.are_there.notify_waiters();
-    }
-
-    /// Asks the server, and takes its answers into the cache.
-    async fn answers(&self, gathered: &Gathering) -> Result<Vec<Answered>, Failure> {
-        let Some(server) = &gathered.batch.server else {
+    /// Has a message leave with the next turn of the endpoint, or as soon as there is a connection.
+    fn send(&self, batch: Arc<Batch>) {
+        let Some(server) = &batch.server else {
             self.servers.want();
-            return Err(unanswered("no node has said where they are"));
+            return batch.end(Err(unanswered("no node has said where they are")));
         };
-        let look_ups = LookUps { is_sure: gathered.is_sure, asked: gathered.look_ups() };
-        let encode = |id| encode(&look_ups, id, gathered.left_us());
-        let mut sent = false;
-        let asking = exchange(server, LaneChoice::BySize, encode, &mut sent);
-        let failure = match timeout_at(gathered.deadline, asking).await {
-            Ok(Ok(frame)) => match self.read(&frame, &look_ups.asked) {
-                Ok(answers) => return Ok(answers),
-                Err(failure) => failure,
-            },
-            Ok(Err(reason)) => unanswered(reason),
-            // A server that is silent has its connection ended by others. Nothing is sent twice because of time.
-            Err(_) => return Err(late()),
-        };
-        self.servers.leave(server);
-        Err(failure)
+        if let Some(connection) = server.up() {
+            return connection.run(batch);
+        }
+        let server = server.clone();
+        self.links.spawn(async move {
+            // Who asks from now on has a whole wait for the connection, too.
+            batch.questions();
+            match connected(&server).await {
+                Ok(connection) => connection.run(batch),
+                Err(reason) => batch.fail(unanswered(reason)),
+            }
+        });
     }
 
-    fn read(&self, frame: &Frame, asked: &[LookUp<'_>]) -> Result<Vec<Answered>, Failure> {
+    /// Takes an answer into the cache.
+    fn read(&self, frame: &Frame, asked: &Questions) -> Result<Vec<Answered>, Failure> {
         if let Some((_, message)) = refusal(frame) {
             // It does not know all tables yet, or is no metadata server any more. Others are.
             return Err(unanswered(message));
         }
         let answer = decode::<LookedUp>(frame).map_err(unanswered)?;
-        if answer.answers.len() != asked.len() {
-            return Err(unanswered(format_args!("{} answers to {}", answer.answers.len(), asked.len())));
+        let tables: Vec<&str> = asked.look_ups().map(|look_up| look_up.table).collect();
+        if answer.answers.len() != tables.len() {
+            return Err(unanswered(format_args!("{} answers to {}", answer.answers.len(), tables.len())));
         }
-        let tables: Vec<&str> = asked.iter().map(|look_up| look_up.table).collect();
         Ok(lock(&self.cache).take(&tables, answer))
     }
 }
@@ -208,11 +199,68 @@ fn late() -> Failure {
     Failure { outcome: Outcome::Timeout { sent: false }, message }
 }
 
-impl Gathering {
-    fn new(server: Option<Arc<Link>>, is_sure: bool, deadline: Instant) -> Gathering {
-        let batch = Arc::new(Batch { server, ..Batch::default() });
-        let (questions, tables, keys) = (Vec::new(), String::new(), Vec::new());
-        Gathering { batch, is_sure, questions, tables, keys, is_urgent: false, deadline }
+impl Batch {
+    /// Whether questions for this server, to be answered as surely, belong to it.
+    fn is_for(&self, server: Option<&Arc<Link>>, is_sure: bool) -> bool {
+        self.is_sure == is_sure && self.server.as_ref().map(Arc::as_ptr) == server.map(Arc::as_ptr)
+    }
+
+    /// Its questions. From now on others go into another message.
+    fn questions(&self) -> &Questions {
+        self.questions.get_or_init(|| {
+            let mut gathering = lock(&self.lookups.gathering);
+            let at = gathering.iter().position(|(batch, _)| ptr::eq(&**batch, self));
+            gathering.swap_remove(at.expect("it is there until this takes it")).1
+        })
+    }
+
+    /// The server is of no use.
+    fn fail(&self, failure: Failure) {
+        if let Some(server) = &self.server {
+            self.lookups.servers.leave(server);
+        }
+        self.end(Err(failure));
+    }
+
+    fn end(&self, answers: Result<Vec<Answered>, Failure>) {
+        self.lookups.waiting.fetch_sub(self.questions().each.len(), Ordering::Relaxed);
+        self.tell(answers);
+    }
+
+    fn tell(&self, answers: Result<Vec<Answered>, Failure>) {
+        assert!(self.answers.set(answers).is_ok(), "a message ends once");
+        self.are_there.notify_waiters();
+    }
+}
+
+impl Errand for Batch {
+    fn frame(&self, id: u64) -> Bytes {
+        let questions = self.questions();
+        encode(
+            &LookUps { is_sure: self.is_sure, asked: questions.look_ups().collect() },
+            id,
+            questions.left_us(),
+        )
+    }
+
+    fn deadline(&self) -> Instant {
+        self.questions().deadline
+    }
+
+    fn settle(&self, outcome: Result<Frame, Unanswered>) {
+        match outcome.map(|frame| self.lookups.read(&frame, self.questions())) {
+            Ok(Ok(answers)) => self.end(Ok(answers)),
+            Ok(Err(failure)) => self.fail(failure),
+            Err(Unanswered::Lost(lost)) => self.fail(unanswered(lost)),
+            // A server that is silent has its connection ended by others. Nothing is sent twice because of time.
+            Err(Unanswered::Late) => self.end(Err(late())),
+        }
+    }
+}
+
+impl Questions {
+    fn new(deadline: Instant) -> Questions {
+        Questions { each: Vec::new(), tables: String::new(), keys: Vec::new(), is_urgent: false, deadline }
     }
 
     /// The time left that is told to the server.
@@ -220,41 +268,27 @@ impl Gathering {
         if self.is_urgent { microseconds_until(self.deadline) } else { LOOK_UPS_UNAWAITED_US }
     }
 
-    /// Whether questions for this server, to be answered as surely, belong to it.
-    fn is_for(&self, server: Option<&Arc<Link>>, is_sure: bool) -> bool {
-        let own = self.batch.server.as_ref();
-        self.is_sure == is_sure && own.map(Arc::as_ptr) == server.map(Arc::as_ptr)
-    }
-
-    fn add(&mut self, LookUp { table, sought, key }: LookUp<'_>, deadline: Instant) -> Asked {
-        let asked = Asked { batch: self.batch.clone(), place: self.questions.len() };
+    /// Returns the question's place among all.
+    fn add(&mut self, LookUp { table, sought, key }: LookUp<'_>, deadline: Instant) -> usize {
         self.tables.push_str(table);
         self.keys.extend_from_slice(key);
-        self.questions.push(Question { sought, table_end: self.tables.len(), key_end: self.keys.len() });
+        self.each.push(Question { sought, table_end: self.tables.len(), key_end: self.keys.len() });
         self.deadline = self.deadline.max(deadline);
-        asked
+        self.each.len() - 1
     }
 
-    fn look_ups(&self) -> Vec<LookUp<'_>> {
+    fn look_ups(&self) -> impl Iterator<Item = LookUp<'_>> {
         let (mut table_at, mut key_at) = (0, 0);
-        let look_up = |&Question { sought, table_end, key_end }: &Question| {
+        let look_up = move |&Question { sought, table_end, key_end }: &Question| {
             let (table, key) = (&self.tables[table_at..table_end], &self.keys[key_at..key_end]);
             (table_at, key_at) = (table_end, key_end);
             LookUp { table, sought, key }
         };
-        self.questions.iter().map(look_up).collect()
+        self.each.iter().map(look_up)
     }
 }
 
 impl Asked {
-    /// A question that was not sent.
-    fn refused() -> Asked {
-        let message = format!("{LOOK_UPS_WAITING_MAX} look-ups wait for answers of metadata servers already");
-        let refused = Failure { outcome: Outcome::Refusal(RefusalCode::Overloaded), message };
-        let batch = Batch { answers: OnceLock::from(Err(refused)), ..Batch::default() };
-        Asked { batch: Arc::new(batch), place: 0 }
-    }
-
     /// The server that was asked, if any was known.
     pub(crate) fn server(&self) -> Option<&Arc<Link>> {
         self.batch.server.as_ref()
@@ -290,18 +324,18 @@ mod tests {
             LookUp { table: "ships", sought: Sought::Nothing, key: b"" },
             LookUp { table: "berths", sought: Sought::Below, key: b"z" },
         ];
-        let mut gathered = Gathering::new(None, false, now);
+        let mut gathered = Questions::new(now);
         let places = [3, 9, 5]
             .into_iter()
             .zip(asked)
-            .map(|(seconds, look_up)| gathered.add(look_up, now + Duration::from_secs(seconds)).place);
+            .map(|(seconds, look_up)| gathered.add(look_up, now + Duration::from_secs(seconds)));
         assert_eq!(places.collect::<Vec<_>>(), [0, 1, 2]);
         assert_eq!(gathered.deadline, now + Duration::from_secs(9));
         assert_eq!(gathered.left_us(), LOOK_UPS_UNAWAITED_US);
         gathered.is_urgent = true;
         assert!(gathered.left_us() <= 9_000_000);
         let parts = |look_up: &LookUp<'_>| (look_up.table.to_owned(), look_up.sought, look_up.key.to_vec());
-        let found: Vec<_> = gathered.look_ups().iter().map(parts).collect();
+        let found: Vec<_> = gathered.look_ups().map(|look_up| parts(&look_up)).collect();
         assert_eq!(found, asked.iter().map(parts).collect::<Vec<_>>());
     }
 }

@@ -4,13 +4,16 @@
 //! number that rises with each use of the slot. So an answer that arrives after its request was
 //! abandoned finds another number, and is dropped.
 
+use bytes::Bytes;
 use evenkeel_wire::Frame;
 use std::future::Future;
+use std::mem;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// Why a connection is gone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,6 +23,37 @@ pub(crate) struct Lost(pub(crate) Arc<str>);
 /// Locks a mutex whose data is valid whenever it is unlocked, even after a panic.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A request without a task of its own. The endpoint's task asks for its frame at the last moment, and hands it the answer.
+pub(crate) trait Errand: Send + Sync {
+    /// Its frame, which leaves now.
+    fn frame(&self, id: u64) -> Bytes;
+    /// From when on it is given up.
+    fn deadline(&self) -> Instant;
+    /// What has become of it. This is called once, and with no lock held.
+    fn settle(&self, outcome: Result<Frame, Unanswered>);
+}
+
+/// Why an errand has no answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Unanswered {
+    Lost(Lost),
+    Late,
+}
+
+/// Working space: whom to tell of answers when the lock is released.
+#[derive(Default)]
+pub(crate) struct Told {
+    wakers: Vec<Waker>,
+    errands: Vec<(Arc<dyn Errand>, Result<Frame, Unanswered>)>,
+}
+
+impl Told {
+    fn tell(&mut self) {
+        self.wakers.drain(..).for_each(Waker::wake);
+        self.errands.drain(..).for_each(|(errand, outcome)| errand.settle(outcome));
+    }
 }
 
 /// All waiting requests of a connection.
@@ -50,6 +84,7 @@ enum State {
     Free,
     Waiting(Option<Waker>),
     Answered(Frame),
+    Errand(Arc<dyn Errand>),
 }
 
 /// A request that waits; dropping it abandons the answer.
@@ -61,11 +96,21 @@ pub(crate) struct Waiter<'a> {
 impl Pending {
     /// Takes a slot for a request.
     pub(crate) fn wait(&self) -> Result<Waiter<'_>, Lost> {
+        Ok(Waiter { pending: self, id: self.take_slot(State::Waiting(None))? })
+    }
+
+    /// Takes a slot for an errand, and returns its id. If the connection is gone, the errand is told so instead.
+    pub(crate) fn run(&self, errand: &Arc<dyn Errand>) -> Option<u64> {
+        let id = self.take_slot(State::Errand(errand.clone()));
+        id.map_err(|lost| errand.settle(Err(Unanswered::Lost(lost)))).ok()
+    }
+
+    fn take_slot(&self, state: State) -> Result<u64, Lost> {
         let mut table = lock(&self.table);
         if let Some(lost) = &table.lost {
             return Err(lost.clone());
         }
-        if std::mem::take(&mut table.is_awaited) {
+        if mem::take(&mut table.is_awaited) {
             self.begun.notify_one();
         }
         let index = match table.free.pop() {
@@ -77,8 +122,8 @@ impl Pending {
             }
         };
         let slot = &mut table.slots[index as usize];
-        slot.state = State::Waiting(None);
-        Ok(Waiter { pending: self, id: u64::from(slot.turn) << 32 | u64::from(index) })
+        slot.state = state;
+        Ok(u64::from(slot.turn) << 32 | u64::from(index))
     }
 
     /// Whether anybody waits.
@@ -100,46 +145,59 @@ impl Pending {
         !table.is_awaited
     }
 
-    /// Hands answers to those that wait for them; `wakers` is working space. Returns how many answers
-    /// nobody waited for.
-    pub(crate) fn answer(&self, frames: impl Iterator<Item = Frame>, wakers: &mut Vec<Waker>) -> u64 {
+    /// Hands answers to those that wait for them. Returns how many answers nobody waited for.
+    pub(crate) fn answer(&self, frames: impl Iterator<Item = Frame>, told: &mut Told) -> u64 {
         let mut late = 0;
-        {
-            let mut table = lock(&self.table);
-            for frame in frames {
-                match table.slot(frame.header.request_id) {
-                    Some(slot) if matches!(slot.state, State::Waiting(_)) => {
-                        if let State::Waiting(Some(waker)) =
-                            std::mem::replace(&mut slot.state, State::Answered(frame))
-                        {
-                            wakers.push(waker);
-                        }
+        let mut table = lock(&self.table);
+        for frame in frames {
+            let id = frame.header.request_id;
+            match table.slot(id).map(|slot| &mut slot.state) {
+                Some(state @ State::Waiting(_)) => {
+                    if let State::Waiting(waker) = mem::replace(state, State::Answered(frame)) {
+                        told.wakers.extend(waker);
                     }
-                    _ => late += 1,
                 }
+                Some(State::Errand(_)) => table.end_errand(id as u32, Ok(frame), told),
+                Some(State::Free | State::Answered(_)) | None => late += 1,
             }
         }
-        wakers.drain(..).for_each(Waker::wake);
+        drop(table);
+        told.tell();
         late
+    }
+
+    /// Gives up the errands whose time is over. Other requests have tasks that do so.
+    pub(crate) fn give_up_late_errands(&self, now: Instant) {
+        let (mut table, mut told) = (lock(&self.table), Told::default());
+        for index in 0..table.slots.len() {
+            if matches!(&table.slots[index].state, State::Errand(errand) if errand.deadline() <= now) {
+                table.end_errand(index as u32, Err(Unanswered::Late), &mut told);
+            }
+        }
+        drop(table);
+        told.tell();
     }
 
     /// Fails every request that waits, and every one to come. Returns whether this was the first time.
     pub(crate) fn lose(&self, reason: &str) -> bool {
-        let mut wakers = Vec::new();
-        {
-            let mut table = lock(&self.table);
-            if table.lost.is_some() {
-                return false;
-            }
-            table.lost = Some(Lost(reason.into()));
-            self.is_lost.store(true, Ordering::Release);
-            for slot in &mut table.slots {
-                if let State::Waiting(waker) = &mut slot.state {
-                    wakers.extend(waker.take());
+        let (mut table, mut told) = (lock(&self.table), Told::default());
+        if table.lost.is_some() {
+            return false;
+        }
+        let lost = Lost(reason.into());
+        table.lost = Some(lost.clone());
+        self.is_lost.store(true, Ordering::Release);
+        for index in 0..table.slots.len() {
+            match &mut table.slots[index].state {
+                State::Waiting(waker) => told.wakers.extend(waker.take()),
+                State::Errand(_) => {
+                    table.end_errand(index as u32, Err(Unanswered::Lost(lost.clone())), &mut told)
                 }
+                State::Free | State::Answered(_) => {}
             }
         }
-        wakers.into_iter().for_each(Waker::wake);
+        drop(table);
+        told.tell();
         true
     }
 
@@ -159,6 +217,19 @@ impl Table {
         let (turn, index) = ((id >> 32) as u32, id as u32);
         self.slots.get_mut(index as usize).filter(|slot| slot.turn == turn)
     }
+
+    /// Makes a slot free for its next turn; returns what it held.
+    fn release(&mut self, index: u32) -> State {
+        self.free.push(index);
+        let slot = &mut self.slots[index as usize];
+        slot.turn = slot.turn.wrapping_add(1);
+        mem::replace(&mut slot.state, State::Free)
+    }
+
+    fn end_errand(&mut self, index: u32, outcome: Result<Frame, Unanswered>, told: &mut Told) {
+        let State::Errand(errand) = self.release(index) else { unreachable!("looked at under the lock") };
+        told.errands.push((errand, outcome));
+    }
 }
 
 impl Waiter<'_> {
@@ -176,7 +247,7 @@ impl Future for Waiter<'_> {
         let lost = table.lost.clone();
         let slot = table.slot(self.id).expect("a slot's turn lasts as long as its waiter");
         if matches!(slot.state, State::Answered(_)) {
-            let State::Answered(frame) = std::mem::replace(&mut slot.state, State::Free) else {
+            let State::Answered(frame) = mem::replace(&mut slot.state, State::Free) else {
                 unreachable!("looked at just now, under the lock")
             };
             return Poll::Ready(Ok(frame));
@@ -197,12 +268,7 @@ impl Future for Waiter<'_> {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let mut table = lock(&self.pending.table);
-        let slot = table.slot(self.id).expect("a slot's turn lasts as long as its waiter");
-        slot.turn = slot.turn.wrapping_add(1);
-        let abandoned = std::mem::replace(&mut slot.state, State::Free);
-        table.free.push(self.id as u32);
-        drop(table);
+        let abandoned = lock(&self.pending.table).release(self.id as u32);
         // An answer that nobody read is freed outside the lock.
         drop(abandoned);
     }
@@ -216,6 +282,7 @@ mod tests {
     use std::pin::pin;
     use std::sync::atomic::AtomicUsize;
     use std::task::Wake;
+    use std::time::Duration;
 
     #[derive(Default)]
     struct Woken(AtomicUsize);
@@ -242,7 +309,7 @@ mod tests {
         let mut waiters: Vec<_> = (0..10).map(|_| pending.wait().unwrap()).collect();
         assert!(waiters.iter_mut().all(|waiter| poll(waiter, &woken).is_pending()));
         let ids: Vec<u64> = waiters.iter().map(Waiter::id).collect();
-        let late = pending.answer(ids.iter().rev().map(|id| answer_to(*id)), &mut Vec::new());
+        let late = pending.answer(ids.iter().rev().map(|id| answer_to(*id)), &mut Told::default());
         assert_eq!((late, woken.0.load(Ordering::SeqCst)), (0, 10));
         for (waiter, id) in waiters.iter_mut().zip(ids) {
             assert_eq!(poll(waiter, &woken), Poll::Ready(Ok(id)));
@@ -256,13 +323,54 @@ mod tests {
         let mut next = pending.wait().unwrap();
         assert_eq!(next.id() as u32, abandoned as u32);
         assert_eq!(
-            pending.answer([answer_to(abandoned), answer_to(7 << 32)].into_iter(), &mut Vec::new()),
+            pending.answer([answer_to(abandoned), answer_to(7 << 32)].into_iter(), &mut Told::default()),
             2
         );
         assert!(poll(&mut next, &woken).is_pending());
         let twice = [answer_to(next.id()), answer_to(next.id())];
-        assert_eq!(pending.answer(twice.into_iter(), &mut Vec::new()), 1);
+        assert_eq!(pending.answer(twice.into_iter(), &mut Told::default()), 1);
         assert_eq!(poll(&mut next, &woken), Poll::Ready(Ok(next.id())));
+    }
+
+    /// Notes what has become of it.
+    struct Noted {
+        deadline: Instant,
+        outcomes: Mutex<Vec<Result<u64, Unanswered>>>,
+    }
+
+    impl Errand for Noted {
+        fn frame(&self, id: u64) -> Bytes {
+            encode(&Done {}, id, 0)
+        }
+
+        fn deadline(&self) -> Instant {
+            self.deadline
+        }
+
+        fn settle(&self, outcome: Result<Frame, Unanswered>) {
+            lock(&self.outcomes).push(outcome.map(|frame| frame.header.request_id));
+        }
+    }
+
+    #[test]
+    fn an_errand_is_settled_once_by_its_answer_its_deadline_or_the_loss_of_the_connection() {
+        let (pending, now) = (Pending::default(), Instant::now());
+        let run = |seconds| {
+            let deadline = now + Duration::from_secs(seconds);
+            let errand = Arc::new(Noted { deadline, outcomes: Mutex::default() });
+            (pending.run(&(errand.clone() as Arc<dyn Errand>)), errand)
+        };
+        let [(answered, first), (late, second), (_, third)] = [1, 1, 2].map(run);
+        let answer = |id: Option<u64>| pending.answer(id.map(answer_to).into_iter(), &mut Told::default());
+        assert_eq!([answered, answered].map(answer), [0, 1]);
+        pending.give_up_late_errands(now + Duration::from_secs(1));
+        assert_eq!(answer(late), 1);
+        pending.lose("gone");
+        let (refused, fourth) = run(3);
+        assert!(refused.is_none() && !pending.is_waiting());
+        let lost = Err(Unanswered::Lost(Lost("gone".into())));
+        let outcomes = [first, second, third, fourth].map(|errand| lock(&errand.outcomes).clone());
+        assert_eq!(outcomes, [[Ok(answered.unwrap())], [Err(Unanswered::Late)], [lost.clone()], [lost]]);
     }
 
     #[test]
@@ -284,7 +392,7 @@ mod tests {
         let (pending, woken) = (Pending::default(), Arc::new(Woken::default()));
         let (mut answered, mut waiting) = (pending.wait().unwrap(), pending.wait().unwrap());
         assert!(poll(&mut waiting, &woken).is_pending());
-        pending.answer([answer_to(answered.id())].into_iter(), &mut Vec::new());
+        pending.answer([answer_to(answered.id())].into_iter(), &mut Told::default());
         assert!(pending.lose("gone") && !pending.lose("again"));
         assert_eq!(woken.0.load(Ordering::SeqCst), 1);
         let lost = Lost("gone".into());

@@ -1,4 +1,4 @@
-//! The client's UDP socket, as quinn uses it.
+//! The client's UDP socket.
 //!
 //! quinn's own socket for tokio makes two calls of the system too many for each request. It is told whenever a datagram has
 //! left, although it hardly ever waits for room. And it reads until it is told that nothing is there, although a batch that
@@ -7,29 +7,29 @@
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use std::io::{self, ErrorKind, IoSliceMut};
+use std::mem;
 use std::net::{SocketAddr, UdpSocket};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 /// A socket of which the runtime only hears that something has arrived.
 #[derive(Debug)]
-pub(crate) struct Socket {
+pub(super) struct Socket {
     watched: AsyncFd<UdpSocket>,
     state: UdpSocketState,
-    /// Whether a datagram has found no room, and its connection has not begun to wait yet.
-    is_full: AtomicBool,
 }
 
-/// Lets one connection wait until the socket has room again.
+/// Lets somebody who has found the socket full wait until it has room again.
 #[derive(Debug)]
 struct Room {
     socket: Arc<Socket>,
-    /// A second descriptor of the socket, for as long as the connection waits.
+    /// A second descriptor of the socket, for as long as somebody waits.
     awaited: Option<AsyncFd<UdpSocket>>,
+    /// Whether there was no descriptor to spare. Then the wait is over when other tasks have had their turn.
+    has_yielded: bool,
 }
 
 #[expect(deprecated, reason = "unsound for types that change their descriptor, which a socket does not")]
@@ -39,22 +39,21 @@ fn watch(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSocket>
 
 impl Socket {
     /// Must be called in a runtime.
-    pub(crate) fn new(socket: UdpSocket) -> io::Result<Socket> {
+    pub(super) fn new(socket: UdpSocket) -> io::Result<Socket> {
         // From here on no call of it blocks.
         let state = UdpSocketState::new((&socket).into())?;
-        Ok(Socket { watched: watch(socket, Interest::READABLE)?, state, is_full: AtomicBool::new(false) })
+        Ok(Socket { watched: watch(socket, Interest::READABLE)?, state })
     }
 }
 
 impl AsyncUdpSocket for Socket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(Room { socket: self, awaited: None })
+        Box::pin(Room { socket: self, awaited: None, has_yielded: false })
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         // Of all errors only the lack of room comes back. After any other one the datagram counts as lost.
-        let sent = self.state.send(self.watched.get_ref().into(), transmit);
-        sent.inspect_err(|_| self.is_full.store(true, Ordering::Relaxed))
+        self.state.send(self.watched.get_ref().into(), transmit)
     }
 
     fn poll_recv(
@@ -97,10 +96,10 @@ impl AsyncUdpSocket for Socket {
 
 impl UdpPoller for Room {
     fn poll_writable(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.awaited.is_none() && self.socket.is_full.swap(false, Ordering::Relaxed) {
+        if self.awaited.is_none() && !mem::take(&mut self.has_yielded) {
             let second = self.socket.watched.get_ref().try_clone();
             let Ok(second) = second.and_then(|second| watch(second, Interest::WRITABLE)) else {
-                // Without a descriptor to spare, the connection tries again when others have had their turn.
+                self.has_yielded = true;
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             };
@@ -152,13 +151,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_asks_the_runtime_for_room_only_after_there_was_none() {
-        let socket = socket();
-        let mut room = socket.clone().create_io_poller();
+    async fn the_runtime_is_asked_for_room_each_time_that_there_was_none() {
+        let mut room = socket().create_io_poller();
         let context = &mut Context::from_waker(Waker::noop());
         for _ in 0..2 {
-            assert!(room.as_mut().poll_writable(context).is_ready());
-            socket.is_full.store(true, Ordering::Relaxed);
             assert!(room.as_mut().poll_writable(context).is_pending());
             poll_fn(|context| room.as_mut().poll_writable(context)).await.unwrap();
         }
