@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 
 /// Tables of one test that are made at the same time.
 const TOGETHER: usize = 200;
-/// Far more than it takes to make them.
-const MADE_WITHIN: Duration = Duration::from_secs(60);
+/// Far more than it takes to make them, or to delete them.
+const DONE_WITHIN: Duration = Duration::from_secs(60);
+/// How long DeleteTable waits until its table is gone.
+const PATIENCE: Duration = Duration::from_secs(3);
 /// Far more than it takes to tell a few partitions the settings of their table.
 const TOLD_WITHIN: Duration = Duration::from_secs(30);
 
@@ -32,13 +34,27 @@ async fn make(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
 /// that takes longer than a request may, CreateTable answers CREATING.
 async fn make_and_wait(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
     let mut made = http.call("CreateTable", create_table(table, keys)).await["TableDescription"].take();
-    let deadline = Instant::now() + MADE_WITHIN;
+    let deadline = Instant::now() + DONE_WITHIN;
     while made["TableStatus"] == "CREATING" {
         assert!(Instant::now() < deadline, "{made}");
         tokio::time::sleep(Duration::from_millis(100)).await;
         made = http.call("DescribeTable", named(table)).await["Table"].take();
     }
     assert_eq!(made["TableStatus"], "ACTIVE", "{made}");
+}
+
+/// Deletes one of many tables at the same time. Only if DeleteTable has waited as long as it may, the table need not be gone.
+async fn delete_and_wait(http: &mut Http, table: &str) {
+    let began = Instant::now();
+    http.call("DeleteTable", named(table)).await;
+    let has_waited_in_vain = began.elapsed() >= PATIENCE;
+    while has_waited_in_vain
+        && http.try_call("DescribeTable", &named(table)).await.expect("an answer").status.is_success()
+    {
+        assert!(began.elapsed() < DONE_WITHIN, "{table} stays");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert_eq!(http.refused("DescribeTable", named(table)).await.0, "ResourceNotFoundException");
 }
 
 #[tokio::test]
@@ -84,8 +100,7 @@ async fn many_tables_are_made_used_and_deleted_at_the_same_time() {
             let (table, keys) = (format!("suite-{number}"), [("pk", "S")]);
             make_and_wait(&mut http, &table, &keys).await;
             http.call("PutItem", put(&table, &keys)).await;
-            http.call("DeleteTable", named(&table)).await;
-            assert_eq!(http.refused("DescribeTable", named(&table)).await.0, "ResourceNotFoundException");
+            delete_and_wait(&mut http, &table).await;
         });
     }
     suites.join_all().await;
