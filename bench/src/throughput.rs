@@ -28,6 +28,7 @@ use evenkeel_client::{Client, CreateTable};
 use evenkeel_local::{LocalCluster, LocalConfig};
 use evenkeel_model::catalogue::Throughput;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ const PHASE: &str = "throughput";
 const ROUTERS: u16 = 2;
 /// Write units that one partition may take in a second.
 const PARTITION_UNITS: u32 = 1_000;
+/// The limits that a flooded table may have: one partition must be able to take all of it.
+const FLOODED_UNITS: RangeInclusive<i64> = 10..=PARTITION_UNITS as i64;
 /// All scenarios, by their letters.
 const SCENARIOS: &str = "abcde";
 
@@ -55,8 +58,11 @@ pub struct ThroughputArguments {
     /// Play them in a few minutes instead of a quarter of an hour.
     #[arg(long)]
     quick: bool,
+    /// The limit of the flooded table in scenario c, in write units a second; ten times as much is sent.
+    #[arg(long, value_name = "UNITS", default_value_t = 300, value_parser = clap::value_parser!(u32).range(FLOODED_UNITS))]
+    flooded_units: u32,
     /// Measure something else: how much more processor time requests take than with the program that --against names.
-    #[arg(long, requires = "against", conflicts_with_all = ["plot", "only", "quick"])]
+    #[arg(long, requires = "against", conflicts_with_all = ["plot", "only", "quick", "flooded_units"])]
     price: bool,
     /// Of the price, measure only what a global index costs a PutItem; --against may name the same program.
     #[arg(long, requires = "price")]
@@ -134,7 +140,7 @@ fn play(cluster: &LocalCluster, arguments: &ThroughputArguments) -> Result<Vec<(
             let shown = match letter {
                 'a' => skewed::play(&stage).await?,
                 'b' => savings::play(&stage).await?,
-                'c' => tenants::play(&stage).await?,
+                'c' => tenants::play(&stage, arguments.flooded_units).await?,
                 'd' => splitting::play_range(&stage).await?,
                 _ => splitting::play_key(&stage).await?,
             };

@@ -19,10 +19,9 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const PHASE: &str = "tenants";
-/// The table of the tenant who floods: its write units a second, and what is sent.
+/// The table of the tenant who floods, and what is sent to it, as a multiple of its limit.
 const FLOODED: &str = "flooded";
-const UNITS: u64 = 300;
-const FLOOD: f64 = 10.0 * UNITS as f64;
+const FLOOD: f64 = 10.0;
 /// The clients who send it.
 const FLOODERS: f64 = 64.0;
 /// The table of the other one, and how many reads a second it has.
@@ -31,22 +30,22 @@ const READS: f64 = 500.0;
 const KEYS: u32 = 1_000;
 /// How much longer the slowest hundredth of the reads may take.
 const RATIO_MAX: f64 = 1.2;
-/// Where floods go, in the order of the figures, and how many writes a second the cluster gets then.
+/// Where floods go, in the order of the figures, and how many times the limit the cluster gets then.
 const PLACES: [(&str, f64); 3] = [
     ("the flood goes to the cluster", FLOOD),
     ("it is refused elsewhere", 0.0),
-    ("only its limit goes to the cluster", UNITS as f64),
+    ("only its limit goes to the cluster", 1.0),
 ];
 
 /// The times that count, for each place.
 type Periods = [Vec<Range<Duration>>; PLACES.len()];
 
-/// Plays it.
+/// Plays it, with a flooded table of so many write units a second.
 ///
 /// # Errors
 /// If the cluster refuses to be asked, or lets the flood through.
-pub(super) async fn play(stage: &Stage) -> Result<Shown, BenchError> {
-    stage.make(FLOODED, Some(UNITS)).await?;
+pub(super) async fn play(stage: &Stage, units: u32) -> Result<Shown, BenchError> {
+    stage.make(FLOODED, Some(units.into())).await?;
     stage.make(CALM, None).await?;
     stage.fill(CALM, KEYS).await?;
     let elsewhere = RefusingPort::open().map_err(BenchError::in_phase(PHASE))?;
@@ -65,9 +64,9 @@ pub(super) async fn play(stage: &Stage) -> Result<Shown, BenchError> {
     )?;
     // What the flooded table has saved meanwhile is spent before anything counts.
     let (turns, before, lasts) = stage.either((5, 6, 10), (3, 4, 4));
-    let flood = |routers, per_second: f64| {
-        let (table, access, pace) = (FLOODED, Access::Write, Pace::PerSecond(per_second));
-        let clients = (FLOODERS * per_second / FLOOD).round() as u32;
+    let flood = |routers, limits: f64| {
+        let (table, access, pace) = (FLOODED, Access::Write, Pace::PerSecond(limits * f64::from(units)));
+        let clients = (FLOODERS * limits / FLOOD).round() as u32;
         Clients::start(Order { routers, table, access, keys: keys.clone(), pace, clients }, began)
     };
     let mut periods = Periods::default();
@@ -77,7 +76,7 @@ pub(super) async fn play(stage: &Stage) -> Result<Shown, BenchError> {
             let (name, to_cluster) = PLACES[place];
             let parts =
                 [(stage.routers.clone(), to_cluster), (vec![elsewhere.address()], FLOOD - to_cluster)];
-            let floods = parts.map(|(routers, per_second)| flood(routers, per_second));
+            let floods = parts.map(|(routers, limits)| flood(routers, limits));
             let floods: Vec<Clients> = floods.into_iter().collect::<Result<_, _>>()?;
             sleep(Duration::from_secs(before)).await;
             let from = began.elapsed();
@@ -108,8 +107,9 @@ fn judge(reads: &Answers, periods: &Periods) -> Result<Shown, BenchError> {
     Ok(Shown {
         found: format!(
             "while a tenant sends ten times its limit, 99 % of another's reads take at most {flooded:.2} ms; \
-             {entitled:.2} ms if only its limit goes to the cluster; {elsewhere:.2} ms if all is refused elsewhere, \
-             which makes {ratio:.2} times{}",
+             {entitled:.2} ms if only its limit goes to the cluster, which makes {:.2} times; {elsewhere:.2} ms if all \
+             is refused elsewhere, which makes {ratio:.2} times{}",
+            flooded / entitled,
             reads.failures()
         ),
         bound: format!("{RATIO_MAX} times"),
@@ -139,7 +139,8 @@ mod tests {
         };
         let slower = judged([20, 22, 50], [9, 10, 11]);
         assert!(!slower.is_kept && slower.found.ends_with("2.09 times"), "{}", slower.found);
-        assert!(slower.found.contains("15.99 ms if only its limit"), "{}", slower.found);
+        let entitled = "15.99 ms if only its limit goes to the cluster, which makes 1.44 times";
+        assert!(slower.found.contains(entitled), "{}", slower.found);
         assert!(judged([1, 11, 50], [9, 10, 59]).is_kept);
         let none = judge(&reads, &[vec![turn(1)], Vec::new(), vec![turn(2)]]).err().unwrap().to_string();
         assert!(none.contains("no read was answered while it is refused elsewhere"), "{none}");
