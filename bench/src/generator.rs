@@ -76,8 +76,9 @@ async fn run_within<W: Workload + 'static>(
 ) -> io::Result<()> {
     let began = recording.borrow().began();
     let (mut pacer, mut in_flight) = (Pacer::new()?, JoinSet::new());
-    for due in starts {
-        pacer.until(began + due).await?;
+    let mut starts = starts.peekable();
+    while let Some(due) = starts.next() {
+        pacer.until(began + due, starts.peek().map(|next| began + *next)).await?;
         while let Some(ended) = in_flight.try_join_next() {
             ended.expect(NO_PANIC);
         }

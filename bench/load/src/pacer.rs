@@ -2,57 +2,69 @@
 //!
 //! tokio's timers know whole milliseconds only. A timer of the kernel wakes the thread within tens of microseconds, and
 //! takes no processor meanwhile.
+//!
+//! Setting a timer that is the processor's earliest one programs the hardware, for which a virtual machine has to leave to its
+//! host. So there are two timers, and each is set while the other one is still to run out.
 
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
 };
-use std::io;
+use std::io::{self, ErrorKind};
+use std::mem;
 use std::os::fd::OwnedFd;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::yield_now;
 
 /// After so many moments that had come already, others get their turn: answers are read, and what has begun goes on.
 const IN_A_ROW_MAX: u32 = 16;
+/// A moment that follows another one sooner than this has often come when the thread has woken, and needs no timer.
+const AHEAD_MIN: Duration = Duration::from_micros(200);
 
-/// A timer of this thread.
+/// The timers of this thread.
 #[derive(Debug)]
 pub struct Pacer {
-    timer: AsyncFd<OwnedFd>,
+    present: Timer,
+    /// Is set for the next moment while the thread waits for the present one.
+    ahead: Timer,
     /// Moments that had come already, one after the other.
     in_a_row: u32,
 }
 
+#[derive(Debug)]
+struct Timer {
+    watched: AsyncFd<OwnedFd>,
+    /// When it runs out, unless somebody has heard of that already.
+    set_for: Option<Instant>,
+}
+
 impl Pacer {
-    /// A new timer. Must be called in a runtime.
+    /// New timers. Must be called in a runtime.
     ///
     /// # Errors
     /// What the system said.
-    #[expect(deprecated, reason = "unsound for types that change their descriptor, which this one does not")]
     pub fn new() -> io::Result<Pacer> {
-        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
-        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        Ok(Pacer { timer: AsyncFd::with_interest(timer, Interest::READABLE)?, in_a_row: 0 })
+        Ok(Pacer { present: Timer::new()?, ahead: Timer::new()?, in_a_row: 0 })
     }
 
-    /// Waits until this moment has come. If it has already, that costs no call of the system.
+    /// Waits until this moment has come. If it has already, that costs no call of the system. `next` is the moment that is
+    /// likely to be waited for behind it, if one is known.
     ///
     /// # Errors
     /// What the system said.
-    pub async fn until(&mut self, moment: Instant) -> io::Result<()> {
+    pub async fn until(&mut self, moment: Instant, next: Option<Instant>) -> io::Result<()> {
+        if self.ahead.set_for == Some(moment) {
+            mem::swap(&mut self.present, &mut self.ahead);
+        }
         let mut has_waited = false;
-        loop {
-            let left = moment.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                break;
-            }
+        while Instant::now() < moment {
             has_waited = true;
-            let it_value = Timespec::try_from(left).map_err(io::Error::other)?;
-            // This also takes back that an earlier wait has ended, so nothing needs to be read.
-            let once = Itimerspec { it_interval: Timespec::default(), it_value };
-            timerfd_settime(self.timer.get_ref(), TimerfdTimerFlags::empty(), &once)?;
-            self.timer.readable().await?.clear_ready();
+            self.present.set(moment)?;
+            if let Some(next) = next.filter(|next| *next >= moment + AHEAD_MIN) {
+                self.ahead.set(next)?;
+            }
+            self.present.run_out().await?;
         }
         self.in_a_row = if has_waited { 0 } else { self.in_a_row + 1 };
         if self.in_a_row >= IN_A_ROW_MAX {
@@ -63,12 +75,44 @@ impl Pacer {
     }
 }
 
+impl Timer {
+    #[expect(deprecated, reason = "unsound for types that change their descriptor, which this one does not")]
+    fn new() -> io::Result<Timer> {
+        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
+        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
+        Ok(Timer { watched: AsyncFd::with_interest(timer, Interest::READABLE)?, set_for: None })
+    }
+
+    fn set(&mut self, moment: Instant) -> io::Result<()> {
+        if self.set_for == Some(moment) {
+            return Ok(());
+        }
+        // If it has run out and nobody has waited, the runtime forgets that here, and the kernel when it is set.
+        let _ = self.watched.try_io(Interest::READABLE, |_| Err::<(), _>(ErrorKind::WouldBlock.into()));
+        // No time at all would stop it.
+        let left = moment.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
+        let it_value = Timespec::try_from(left).map_err(io::Error::other)?;
+        let once = Itimerspec { it_interval: Timespec::default(), it_value };
+        timerfd_settime(self.watched.get_ref(), TimerfdTimerFlags::empty(), &once)?;
+        self.set_for = Some(moment);
+        Ok(())
+    }
+
+    async fn run_out(&mut self) -> io::Result<()> {
+        self.watched.readable().await?.clear_ready();
+        self.set_for = None;
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::cell::Cell;
+    use std::os::fd::AsRawFd;
+    use std::pin::pin;
     use std::rc::Rc;
-    use std::time::Duration;
+    use std::task::{Context, Waker};
     use tokio::runtime::Builder;
     use tokio::task::{LocalSet, spawn_local};
 
@@ -81,10 +125,39 @@ mod tests {
     fn no_wait_ends_before_its_moment() {
         wait(async {
             let (began, mut pacer) = (Instant::now(), Pacer::new().unwrap());
-            for due in [0, 0, 300, 2_000, 2_001, 9_000].map(Duration::from_micros) {
-                pacer.until(began + due).await.unwrap();
-                assert!(began.elapsed() >= due, "{due:?} came after {:?}", began.elapsed());
+            let at = |us| began + Duration::from_micros(us);
+            // What is said to come next does so, or something earlier, or something later.
+            let waits =
+                [(0, 0), (0, 300), (300, 2_000), (2_000, 9_000), (2_001, 3_000), (9_000, 9_500), (9_500, 0)];
+            for (due, next) in waits {
+                pacer.until(at(due), Some(at(next))).await.unwrap();
+                assert!(Instant::now() >= at(due), "{due} us came after {:?}", began.elapsed());
             }
+        });
+    }
+
+    #[test]
+    fn the_timer_of_the_next_moment_is_set_beforehand_and_then_waited_for() {
+        wait(async {
+            let (began, mut pacer) = (Instant::now(), Pacer::new().unwrap());
+            let at = |hours: u64| Some(began + Duration::from_secs(3_600 * hours));
+            let mut begin = |due, next| {
+                let context = &mut Context::from_waker(Waker::noop());
+                assert!(pin!(pacer.until(at(due).unwrap(), at(next))).poll(context).is_pending());
+                (pacer.ahead.watched.as_raw_fd(), [pacer.present.set_for, pacer.ahead.set_for])
+            };
+            let (first, second) = (begin(1, 2), begin(2, 3));
+            assert_eq!([first.1, second.1], [[at(1), at(2)], [at(2), at(3)]]);
+            assert_ne!(first.0, second.0, "the timers take turns");
+        });
+    }
+
+    #[test]
+    fn a_timer_that_is_set_for_a_past_moment_runs_out() {
+        wait(async {
+            let mut timer = Timer::new().unwrap();
+            timer.set(Instant::now()).unwrap();
+            tokio::time::timeout(Duration::from_secs(60), timer.run_out()).await.unwrap().unwrap();
         });
     }
 
@@ -94,10 +167,10 @@ mod tests {
             let began = Instant::now();
             let (mut pacer, mut other) = (Pacer::new().unwrap(), Pacer::new().unwrap());
             let at = |ms| began + Duration::from_millis(ms);
-            drop(tokio::time::timeout(Duration::ZERO, pacer.until(at(1))).await);
+            drop(tokio::time::timeout(Duration::ZERO, pacer.until(at(1), None)).await);
             // Meanwhile the first timer has run out.
-            other.until(at(5)).await.unwrap();
-            pacer.until(at(20)).await.unwrap();
+            other.until(at(5), None).await.unwrap();
+            pacer.until(at(20), None).await.unwrap();
             assert!(Instant::now() >= at(20));
         });
     }
@@ -111,7 +184,7 @@ mod tests {
             spawn_local(async move { told.set(true) });
             for _ in 0..IN_A_ROW_MAX {
                 assert!(!has_run.get());
-                pacer.until(began).await.unwrap();
+                pacer.until(began, None).await.unwrap();
             }
             assert!(has_run.get());
         });

@@ -11,9 +11,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{Builder, scope};
 use std::time::{Duration, Instant};
-use tokio::runtime::{self, Runtime};
+use tokio::runtime::{self, LocalOptions, LocalRuntime};
 use tokio::sync::oneshot;
-use tokio::task::LocalSet;
 use tokio::time::timeout;
 
 #[cfg(test)]
@@ -108,7 +107,7 @@ fn ask<T: Target>(
     started: oneshot::Receiver<Instant>,
 ) -> Result<(), LoadError> {
     let runtime = runtime()?;
-    runtime.block_on(LocalSet::new().run_until(async move {
+    runtime.block_on(async move {
         let session = target.connect(&part.plan.dataset, part.share);
         let session = within(CONNECTED_WITHIN, session).await.map_err(LoadError::Connect)?;
         let _ = connected.send(());
@@ -120,17 +119,20 @@ fn ask<T: Target>(
                 Ok(())
             }
         }
-    }))
+    })
 }
 
 fn prepare<T: Target>(target: &T, dataset: &Dataset) -> Result<(), LoadError> {
     let prepared = within(PREPARED_WITHIN, target.prepare(dataset));
     let runtime = runtime()?;
-    runtime.block_on(LocalSet::new().run_until(prepared)).map_err(LoadError::Connect)
+    runtime.block_on(prepared).map_err(LoadError::Connect)
 }
 
-fn runtime() -> Result<Runtime, LoadError> {
-    runtime::Builder::new_current_thread().enable_all().build().map_err(LoadError::Thread)
+/// One queue for the tasks of operations and those of the target's client. With a `LocalSet` there would be two, and one more
+/// call of the system for each answer that passes between them.
+fn runtime() -> Result<LocalRuntime, LoadError> {
+    let runtime = runtime::Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
+    runtime.map_err(LoadError::Thread)
 }
 
 async fn within<V>(patience: Duration, answer: impl Future<Output = Result<V, Fault>>) -> Result<V, Fault> {

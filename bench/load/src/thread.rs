@@ -57,7 +57,7 @@ struct Thread<'a, S> {
     processor_time: Duration,
 }
 
-/// Carries out a thread's part of the plan. Must run in a `LocalSet`.
+/// Carries out a thread's part of the plan. Must run where tasks can be spawned locally.
 ///
 /// # Errors
 /// If the system has no timer for it.
@@ -121,7 +121,7 @@ impl<S: Session> Thread<'_, S> {
     /// Keeps operations in flight until the end of the stretch. Says whether the load goes on then.
     async fn closed_loop(&mut self) -> io::Result<bool> {
         self.flights.begin_loops(self.share.in_flight_max);
-        let goes_on = self.wait_until(self.end).await?;
+        let goes_on = self.wait_until(self.end, None).await?;
         // If the next stretch is a closed loop too, this one just goes on.
         self.flights.end_loops();
         Ok(goes_on)
@@ -130,8 +130,9 @@ impl<S: Session> Thread<'_, S> {
     /// Begins an operation at each of these moments in the stretch. Says whether the load goes on then.
     async fn open_loop(&mut self, starts: impl Iterator<Item = Duration>) -> io::Result<bool> {
         let end = self.end;
-        for due in starts.take_while(|due| *due < end) {
-            if !self.wait_until(due).await? {
+        let mut starts = starts.take_while(|due| *due < end).peekable();
+        while let Some(due) = starts.next() {
+            if !self.wait_until(due, starts.peek().copied()).await? {
                 return Ok(false);
             }
             let unended = self.flights.count();
@@ -143,13 +144,15 @@ impl<S: Session> Thread<'_, S> {
                 return Ok(false);
             }
         }
-        self.wait_until(end).await
+        self.wait_until(end, None).await
     }
 
-    /// Waits until this moment. Says whether the load goes on then.
-    async fn wait_until(&mut self, moment: Duration) -> io::Result<bool> {
+    /// Waits until this moment, which `next` follows. Says whether the load goes on then.
+    async fn wait_until(&mut self, moment: Duration, next: Option<Duration>) -> io::Result<bool> {
         loop {
-            self.pacer.until(self.began + moment.min(self.next_look)).await?;
+            let (until, next) =
+                if self.next_look < moment { (self.next_look, Some(moment)) } else { (moment, next) };
+            self.pacer.until(self.began + until, next.map(|next| self.began + next)).await?;
             self.now = self.began.elapsed();
             if self.now >= self.next_look {
                 self.look();
@@ -213,7 +216,7 @@ impl<S: Session> Thread<'_, S> {
             if self.now >= from + patience {
                 break;
             }
-            self.pacer.until(self.began + self.now + LAST_LOOKS_EVERY).await?;
+            self.pacer.until(self.began + self.now + LAST_LOOKS_EVERY, None).await?;
             self.now = self.began.elapsed();
             self.give_up_late_ones();
         }
