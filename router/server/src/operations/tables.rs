@@ -142,7 +142,11 @@ async fn figures_of(client: &Client, index: Option<&TableRow>) -> Result<IndexFi
 /// How many items a table has, and their size; 0 while it is being made or deleted.
 pub(super) async fn counts(client: &Client, table: &TableRow) -> Result<(u64, u64), ApiError> {
     match table.status {
-        TableStatus::Active => client.table_counts(table).await.map_err(api_error),
+        TableStatus::Active => match client.table_counts(table).await {
+            // It was deleted since its row was read. If it is that of an index, the table that is described is still there.
+            Err(Error::TableNotFound { .. }) => Ok((0, 0)),
+            counted => counted.map_err(api_error),
+        },
         TableStatus::Creating | TableStatus::Deleting => Ok((0, 0)),
     }
 }
@@ -288,4 +292,24 @@ fn not_found(name: &str) -> ApiError {
         ErrorKind::ResourceNotFound,
         format!("Requested resource not found: Table: {name} not found"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_client::KeyType;
+    use evenkeel_client::testing::Cluster;
+
+    #[tokio::test]
+    async fn an_index_that_is_deleted_before_it_is_counted_is_empty() {
+        let cluster = Cluster::start().await;
+        let client = cluster.client().await;
+        let table = CreateTable::with_keys("by-city", ("city", KeyType::S), None);
+        let index = client.create_table(table).await.unwrap();
+        client.delete_table(&index.name).await.unwrap();
+        assert_eq!(index.status, TableStatus::Active);
+        assert!(matches!(client.table_counts(&index).await, Err(Error::TableNotFound { .. })));
+        let figures = figures_of(&client, Some(&index)).await.unwrap();
+        assert_eq!((figures.items, figures.bytes), (0, 0));
+    }
 }
