@@ -77,6 +77,7 @@ pub use partition::{
     Preparation, PreparedAs, Progress, RangeRequest, Sizes, State, Swept, Task, Terms, Together, Walked,
     Written,
 };
+pub use partition::{Fate, PreparedItem};
 pub use place::Membership;
 pub use referee::{Agreed, Answer, Referee};
 pub use roster::LedNews;

@@ -35,6 +35,7 @@ mod write;
 pub use cursors::Batch;
 pub use due::{Due, Swept};
 pub use feed::{ChangePage, FeedReport};
+pub use prepared::{Fate, PreparedItem};
 pub use progress::Progress;
 pub use read::{Counts, Page, RangeRequest};
 pub use transact::{Action, FaultKind, Finding, Preparation, PreparedAs, Together};

@@ -24,7 +24,8 @@ const IS_FIRST: u8 = 4;
 
 /// An item that waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct PreparedItem<'a> {
+pub struct PreparedItem<'a> {
+    /// What a commit does to the item.
     pub fate: Fate<'a>,
     /// Whether the first action of the request is about it.
     pub is_first: bool,
@@ -36,7 +37,7 @@ pub(super) struct PreparedItem<'a> {
 
 /// What a commit makes of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate<'a> {
+pub enum Fate<'a> {
     /// It stays as it is: the transaction only has a condition on it.
     Stays,
     /// This one, as `model::encode_item` made it, takes its place.
