@@ -44,7 +44,7 @@ roll() {
     PYTHONPATH=$PWD/names nice "$PYTHON" sail.py "$1" >"$1.sailed" 2>&1 &
     ships=$!
     status=0
-    evenkeel rollout "$1.deb" --back-to "$2.deb" --watch 30s --patience 2m 2>&1 | tee "$1.log" || status=1
+    evenkeel rollout "$1.deb" --rollback-to "$2.deb" --watch 30s --timeout 2m 2>&1 | tee "$1.log" || status=1
     sailed=0
     kill -INT "$ships" 2>/dev/null || true
     wait "$ships" || sailed=1

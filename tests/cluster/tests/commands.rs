@@ -12,7 +12,7 @@ fn items_are_put_found_and_deleted() {
     assert_eq!((&made["status"], &made["sort_key"]["type"]), (&json!("ACTIVE"), &json!("N")));
     for leg in -1..4 {
         let item = format!(r#"{{"ship":"Evenkeel","leg":{leg},"cargo":"tea"}}"#);
-        assert_eq!(dev.text_of(&["put", "voyages", &item]), "a new item\n");
+        assert_eq!(dev.text_of(&["put", "voyages", &item]), "created a new item\n");
     }
     let first = json!({ "ship": { "S": "Evenkeel" }, "leg": { "N": "-1" }, "cargo": { "S": "tea" } });
     assert_eq!(dev.json_of(&["get", "voyages", "Evenkeel", "-1"]), first);
@@ -38,7 +38,7 @@ fn items_are_put_found_and_deleted() {
 
     let refused: [(&[&str], &str); 7] = [
         (&["get", "voyages", "Evenkeel", "-1"], "table voyages has no item with this key"),
-        (&["get", "voyages", "Evenkeel"], "have the sort key leg too"),
+        (&["get", "voyages", "Evenkeel"], "also has the sort key leg"),
         (&["get", "voyages", "Evenkeel", "one"], "\"one\" is no number"),
         (&["get", "nowhere", "a"], "there is no table nowhere"),
         (&["put", "voyages", r#"{"ship":"Evenkeel"}"#], "key attribute \"leg\" is missing"),
@@ -109,7 +109,7 @@ fn a_table_is_held_to_its_throughput_only_if_dev_is_told_so() {
         assert!(!partitions.is_empty(), "a table has partitions");
         assert!(partitions.iter().all(|partition| partition["remedy"] == "not_needed"), "{partitions:?}");
         let shown = dev.text_of(&["table", "hot", "small"]);
-        assert_eq!(shown.matches("it takes no more than it may").count(), partitions.len(), "{shown}");
+        assert_eq!(shown.matches("none: within its limit").count(), partitions.len(), "{shown}");
         let is_key_named = || {
             dev.text_of(&["put", "small", &item]);
             let partitions = dev.json_of(&["table", "hot", "small"]);

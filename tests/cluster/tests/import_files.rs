@@ -185,7 +185,7 @@ async fn of_many_bad_lines_ten_are_shown_all_are_counted_and_a_file_lists_them()
     assert_eq!(std::fs::read_to_string(&list).expect("it was written").lines().count(), 50);
     assert_eq!(http.count("bad").await, 50);
     let output = import(&dev, "bad", &[&["--bad-lines", &file], &arguments[..]].concat(), b"");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("is to be imported"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("is an input file"), "{output:?}");
     assert!(std::fs::read(&file).is_ok_and(|bytes| !bytes.is_empty()), "the items are still there");
 }
 

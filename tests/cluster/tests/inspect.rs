@@ -204,7 +204,7 @@ async fn a_first_start_tells_of_no_damage() {
 fn what_is_no_data_of_a_node_is_refused() {
     let directory = data_directory();
     for (data, expected) in [
-        (directory.path().to_owned(), "holds no data of a node"),
+        (directory.path().to_owned(), "holds no node data"),
         (directory.path().join("nowhere"), "No such file or directory"),
     ] {
         let output = inspect(&data, &["--verify"]);

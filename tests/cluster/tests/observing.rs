@@ -80,7 +80,7 @@ async fn a_request_is_followed_from_the_router_to_the_disks_if_it_asks_for_that(
 
     let output = dev.run(&["trace", "NOBODY"]);
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(1) && said.contains("kept anything of request NOBODY"), "{said}");
+    assert!(output.status.code() == Some(1) && said.contains("no trace found for request NOBODY"), "{said}");
     dev.stop();
 }
 

@@ -86,7 +86,7 @@ fn a_router_that_still_waits_for_the_cluster_stops_when_it_is_told_to() {
     let made = Dev::start_with(directory.path(), &["--nodes", "1"]).stop();
     assert!(made.status.success(), "{made:?}");
     let mut router = Service::start("router", &directory.path().join("router.toml"));
-    router.says("STATUS=starting; waits until the cluster answers");
+    router.says("STATUS=starting; waiting until the cluster is reachable");
     router.stop();
     assert!(router.child.wait().expect("it is our child").success(), "nothing has failed");
 }

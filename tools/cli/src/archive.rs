@@ -33,14 +33,13 @@ pub struct ArchiveArguments {
 
 #[derive(Subcommand, Clone, Debug)]
 enum ArchiveCommand {
-    /// List the tables in an archive: from when to when it has them, and how much room they take.
+    /// List the tables in an archive, with their time range and size.
     List(LookArguments),
     /// List the backups in an object store: those of all clusters, unless --from names one.
     Backups(LookArguments),
-    /// Check that everything can be restored that an archive promises: each partition as it was last, every second for
-    /// which a table can be restored, and all backups.
+    /// Check that an archive can restore the latest state of each partition, every recovery point and every backup.
     ///
-    /// Names and manifests are enough for that. What is wrong is printed, a line for each fault, and the exit status is 1.
+    /// Reads only object names and manifests. Prints one line per problem and exits with status 1 if there is any.
     Verify {
         #[command(flatten)]
         look: LookArguments,
@@ -63,7 +62,7 @@ struct LookArguments {
     table: Option<String>,
     #[command(flatten)]
     place: PlaceArguments,
-    /// How to print.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
@@ -72,7 +71,7 @@ struct LookArguments {
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
     /// No file says where it is.
-    #[error("{}: {reason}; give the configuration of a node as --config, or --url", path.display())]
+    #[error("{}: {reason}; pass a node's configuration file with --config, or use --url", path.display())]
     Config {
         /// The file.
         path: PathBuf,
@@ -83,7 +82,7 @@ pub enum ArchiveError {
     #[error("there is no archive at {0}")]
     Empty(String),
     /// There are those of several clusters.
-    #[error("there are the archives of several clusters at {url}; say which one by --from: {ids}")]
+    #[error("{url} holds archives of several clusters; select one with --from: {ids}")]
     Several {
         /// Where.
         url: String,
@@ -103,10 +102,10 @@ pub enum ArchiveError {
     #[error("the archive cannot be read by this version of Evenkeel: {0}")]
     Row(#[from] RowError),
     /// Something is wrong with it.
-    #[error("{0} faults in the archive")]
+    #[error("{0} problems found in the archive")]
     Faults(usize),
     /// The program's own surroundings failed.
-    #[error("the process could not be set up: {0}")]
+    #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
     /// The result cannot be printed.
     #[error(transparent)]

@@ -21,11 +21,11 @@ const EVENTS_MAX: usize = 10_000;
 /// Arguments of `evenkeel availability`.
 #[derive(Args, Clone, Debug)]
 pub struct AvailabilityArguments {
-    /// How far back: 12h, 7d. The cluster keeps 36 days.
+    /// Period to report, such as 12h or 7d. The cluster keeps 36 days.
     #[arg(long, value_name = "TIME", default_value = "7d")]
     #[arg(value_parser = evenkeel_bench::span::parse)]
     since: Duration,
-    /// Show only what those felt who used this table.
+    /// Show only requests to this table.
     #[arg(long, value_name = "NAME")]
     table: Option<String>,
     #[command(flatten)]
@@ -39,7 +39,7 @@ pub enum AvailabilityError {
     #[error(transparent)]
     Cluster(ClusterError),
     /// There is no table for it.
-    #[error("nobody keeps how available this cluster is: run `evenkeel canary` (docs/availability.md)")]
+    #[error("availability is not being recorded: run `evenkeel canary` (docs/availability.md)")]
     NotKept,
     /// The result cannot be printed.
     #[error(transparent)]
@@ -127,14 +127,14 @@ impl Report {
         let mut parts = vec![format!("{} UTC\n", stretch(start, end))];
         if self.summary.lines.is_empty() {
             let wanted = self.table.as_ref().map_or(String::new(), |table| format!(" for table {table}"));
-            parts.push(format!("nobody has told of requests{wanted} in this time\n"));
+            parts.push(format!("no requests recorded{wanted} in this period\n"));
         } else {
             let rows: Vec<_> = self.summary.lines.iter().map(row).collect();
-            parts.push(columns(["WHO", "READS", "WRITES", "LOST", "THROTTLED", "REPEATED"], &rows));
+            parts.push(columns(["SCOPE", "READS", "WRITES", "LOST", "THROTTLED", "REPEATED"], &rows));
         }
         let costly: Vec<_> = self.costly().map(|window| self.costly_row(window)).collect();
         if !costly.is_empty() {
-            parts.push(columns(["WHAT COST IT", "WHO", "FELT", "LOST", "MEANWHILE"], &costly));
+            parts.push(columns(["DEGRADED WINDOW", "SCOPE", "AVAILABILITY", "LOST", "EVENTS"], &costly));
         }
         parts.extend(unmeasured(&self.summary.unmeasured));
         parts.join("\n")
@@ -280,7 +280,7 @@ fn unmeasured(gaps: &[Range<u64>]) -> Option<String> {
     let more = if gaps.len() > NAMED_MAX { ", …" } else { "" };
     (all_s > 0).then(|| {
         format!(
-            "not measured, because no canary has told of it: {}, {}{more}\n",
+            "not measured, because no canary reported: {}, {}{more}\n",
             span(all_s * 1000),
             named.join(", ")
         )
@@ -322,18 +322,18 @@ mod tests {
         assert_eq!(
             report().text(),
             "2026-12-19 14:00 to 14:20 UTC\n\n\
-             WHO               READS  WRITES   LOST  THROTTLED  REPEATED\n\
+             SCOPE             READS  WRITES   LOST  THROTTLED  REPEATED\n\
              all applications  100 %  99.04 %  12    0          0.01 %\n\
              orders            100 %  99.04 %  12    0          0.01 %\n\
              canaries, zone a  100 %  99.04 %  12    0          0.01 %\n\n\
-             WHAT COST IT      WHO               FELT            LOST  MEANWHILE\n\
+             DEGRADED WINDOW   SCOPE             AVAILABILITY    LOST  EVENTS\n\
              2026-12-19 14:05  orders            writes 97.12 %  12    node 3 was down, 14:03 to 14:21\n\
              2026-12-19 14:05  canaries, zone a  writes 97.12 %  12    node 3 was down, 14:03 to 14:21\n\n\
-             not measured, because no canary has told of it: 5 min, 2026-12-19 14:15 to 14:20\n"
+             not measured, because no canary reported: 5 min, 2026-12-19 14:15 to 14:20\n"
         );
         let nothing = Report { table: Some("ships".to_owned()), summary: Summary::default(), ..report() };
         let said = nothing.text();
-        assert!(said.contains("\nnobody has told of requests for table ships in this time\n"), "{said}");
+        assert!(said.contains("\nno requests recorded for table ships in this period\n"), "{said}");
     }
 
     #[test]

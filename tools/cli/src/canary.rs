@@ -17,7 +17,7 @@ pub struct CanaryArguments {
     /// The canary's configuration (TOML); `evenkeel init` writes it.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Stop in order also when standard input ends, for whoever watches this process.
+    /// Also shut down gracefully when standard input closes, for use under a supervisor.
     #[arg(long)]
     attached: bool,
 }
@@ -33,7 +33,7 @@ pub fn run(arguments: &CanaryArguments) -> Result<(), ServingError> {
 // The methods that a canary has itself count more than those of the trait, so none of these calls itself.
 impl Server for CanaryHandle {
     type Config = CanaryConfig;
-    const WAITS_UNTIL: &'static str = "its files are read";
+    const WAITS_UNTIL: &'static str = "its configuration is loaded";
     // It usually asks no more often.
     const LOOK_EVERY: Duration = Duration::from_secs(5);
 

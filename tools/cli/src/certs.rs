@@ -22,66 +22,65 @@ const DAY_S: i64 = 86_400;
 pub struct CertsArguments {
     #[command(subcommand)]
     command: CertsCommand,
-    /// The authority's directory, with a directory in it for each machine.
+    /// CA directory, with one subdirectory per machine.
     #[arg(long = "dir", global = true, value_name = "DIR", default_value = "./evenkeel-certs")]
     directory: PathBuf,
 }
 
 #[derive(Subcommand, Clone, Debug)]
 enum CertsCommand {
-    /// Make the authority of a new cluster, once.
+    /// Create the certificate authority (CA) of a new cluster.
     ///
-    /// Whoever has its key, ca.key, can pass for any node. Keep it safe, and off the machines of the cluster.
+    /// The CA key, ca.key, can be used to impersonate any node. Keep it secret and off the cluster's machines.
     Init {
-        /// How many days it is good for.
+        /// Validity in days.
         #[arg(long, value_name = "N", default_value_t = AUTHORITY_DAYS)]
         #[arg(value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
         days: u32,
     },
-    /// Make the certificate of a node: node.pem and node.key.
+    /// Issue a node certificate: node.pem and node.key.
     Node {
-        /// The node's number.
+        /// Node id.
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         id: u32,
         #[command(flatten)]
         wanted: Wanted,
     },
-    /// Make the certificate of a router: router.pem and router.key.
+    /// Issue a router certificate: router.pem and router.key.
     Router {
-        /// Also make http.pem and http.key, with which the router speaks HTTPS to applications that call it by this host
-        /// name or address. May be given many times. A router that has its other certificate already keeps it.
+        /// Also issue http.pem and http.key, to serve HTTPS under this host name or address; may be repeated. An
+        /// existing router.pem is kept.
         #[arg(long = "host", value_name = "HOST")]
         hosts: Vec<String>,
         #[command(flatten)]
         wanted: Wanted,
     },
-    /// Make the certificate of a metadata server that is a process of its own: metadata.pem and metadata.key.
+    /// Issue a certificate for a standalone metadata server: metadata.pem and metadata.key.
     Metadata {
         #[command(flatten)]
         wanted: Wanted,
     },
-    /// Make a certificate for applications with the client library, and for commands of operators: client.pem and
-    /// client.key.
+    /// Issue a certificate for the native client and for operator commands: client.pem and client.key.
     Client {
         #[command(flatten)]
         wanted: Wanted,
     },
-    /// Make new certificates for the keys that machines have. Copy them there: running processes take them up.
+    /// Renew certificates, keeping their private keys. Copy them to the machines; running processes reload them.
     Renew {
-        /// The machines; all without it.
+        /// Machines to renew [default: all].
         #[arg(value_name = "MACHINE")]
         machines: Vec<String>,
-        /// How many days they are good for.
+        /// Validity in days.
         #[arg(long, value_name = "N", default_value_t = CERTIFICATE_DAYS)]
         #[arg(value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
         days: u32,
     },
-    /// Show whom certificates are for, and when they end.
+    /// Show the subjects and expiry dates of certificates.
     Show {
-        /// Files, or directories of files; the authority's directory without it.
+        /// Certificate files or directories [default: the CA directory].
         #[arg(value_name = "PATH")]
         paths: Vec<PathBuf>,
-        /// How to print.
+        /// Output format.
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,
     },
@@ -90,10 +89,10 @@ enum CertsCommand {
 /// Where a new certificate goes, and how long it lasts.
 #[derive(Args, Clone, Debug)]
 struct Wanted {
-    /// The machine that it is for, by the name of its directory. By default each owner has one of its own.
+    /// Machine subdirectory to write to [default: a separate one per certificate].
     #[arg(long, value_name = "NAME")]
     machine: Option<String>,
-    /// How many days it is good for.
+    /// Validity in days.
     #[arg(long, value_name = "N", default_value_t = CERTIFICATE_DAYS)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
     days: u32,
@@ -159,7 +158,7 @@ fn add(bundles: &Bundles, wanted: &Wanted, name: &str, owners: &[Owner]) -> Resu
     }
     let bundle = bundles.bundle(machine)?;
     tell(format_args!(
-        "copy {} to the machine; [tls] of its configuration names the files",
+        "copy {} to the machine and set the paths in section [tls] of its configuration",
         bundle.display()
     ));
     tell_of_end(bundles, wanted.days);
@@ -171,7 +170,7 @@ fn tell_of_end(bundles: &Bundles, days: u32) {
     let ends_s = bundles.ends_s();
     if ends_s < now_s() + i64::from(days) * DAY_S {
         tell(format_args!(
-            "all certificates end with their authority, on {}; make a new one in time (`evenkeel certs init`)",
+            "all certificates expire with their CA on {}; create a new CA before then (`evenkeel certs init`)",
             day(ends_s)
         ));
     }
@@ -186,7 +185,7 @@ fn renew(directory: &Path, machines: &[String], days: u32) -> Result<(), CertsEr
     }
     tell(match machines.is_empty() {
         true => "no machine has certificates yet",
-        false => "copy these files to their machines; running processes take them up by themselves",
+        false => "copy these files to their machines; running processes reload them automatically",
     });
     tell_of_end(&bundles, days);
     Ok(())
@@ -215,7 +214,7 @@ fn list(found: &[(PathBuf, Certificate)], now_s: i64) -> String {
             false => certificate.names.join(" "),
         };
         let left = match u64::try_from(certificate.ends_s - now_s) {
-            Ok(_) if now_s < certificate.begins_s => format!("begins on {}", day(certificate.begins_s)),
+            Ok(_) if now_s < certificate.begins_s => format!("valid from {}", day(certificate.begins_s)),
             Ok(left_s) => span(left_s.saturating_mul(1000)),
             Err(_) => "expired".to_owned(),
         };
@@ -258,7 +257,7 @@ mod tests {
 a.pem  authority        1971-02-05  390 d
 a.pem  router.evenkeel  1970-01-13  2 d
 a.pem  client.evenkeel  1970-01-10  expired
-a.pem  node.evenkeel    1970-01-13  begins on 1970-01-12
+a.pem  node.evenkeel    1970-01-13  valid from 1970-01-12
 ";
         assert_eq!(list(&all, 10 * DAY_S), expected);
     }

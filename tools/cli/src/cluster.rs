@@ -18,11 +18,12 @@ pub fn client_file() -> impl TypedValueParser<Value = PathBuf> {
 /// Which cluster a command asks, and how it prints the answer.
 #[derive(Args, Clone, Debug)]
 pub struct ClusterArguments {
-    /// Client configuration of the cluster, or its directory: that of `evenkeel dev`, or `operator` of `evenkeel init`.
+    /// Client configuration file or its directory: the data directory of `evenkeel dev`, or `operator` from `evenkeel
+    /// init`.
     #[arg(long, value_name = "FILE", default_value = "./evenkeel-data/client.toml")]
     #[arg(value_parser = client_file())]
     cluster: PathBuf,
-    /// How to print.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub output: Output,
 }
@@ -37,7 +38,7 @@ pub enum ClusterError {
     #[error(transparent)]
     Cluster(#[from] evenkeel_client::Error),
     /// The program's own surroundings failed.
-    #[error("the process could not be set up: {0}")]
+    #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
     /// The result cannot be printed.
     #[error(transparent)]

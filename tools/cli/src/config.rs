@@ -26,20 +26,19 @@ pub struct ConfigArguments {
 
 #[derive(Subcommand)]
 enum ConfigCommand {
-    /// Check files of servers and clients: their keys, their values, and the certificates that they name.
+    /// Validate server and client configuration files and the certificates they refer to.
     ///
-    /// Variables of the environment count, as they do for the processes (`EVENKEEL__SECTION__KEY`). The exit status is 1
-    /// if a file cannot be used.
+    /// Environment overrides (`EVENKEEL__SECTION__KEY`) apply. Exits with status 1 if a file is invalid.
     Check {
-        /// The files.
+        /// Configuration files.
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
     },
-    /// Show each key of a file with the value that holds, and where that comes from.
+    /// Show the effective value of each key and its source.
     Show {
-        /// The file.
+        /// Configuration file.
         file: PathBuf,
-        /// How to print.
+        /// Output format.
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,
     },
@@ -87,7 +86,7 @@ pub enum ConfigCommandError {
         reason: String,
     },
     /// Some files cannot be used; which and why has been said.
-    #[error("{faults} of {files} files cannot be used")]
+    #[error("{faults} of {files} files are invalid")]
     Faults {
         /// How many.
         faults: usize,
@@ -137,7 +136,7 @@ fn check_all(files: &[PathBuf], overrides: &Overrides) -> Result<(), ConfigComma
     let mut faults = 0;
     for file in files {
         match check(file, overrides) {
-            Ok(what) => output::print(&format!("{}: good, {what}\n", file.display()))?,
+            Ok(what) => output::print(&format!("{}: valid, {what}\n", file.display()))?,
             Err(error) => {
                 tell(error);
                 faults += 1;
@@ -159,7 +158,7 @@ fn check(file: &Path, overrides: &Overrides) -> Result<String, ConfigCommandErro
             evenkeel_node::check_identity(&config)
                 .map_err(|source| ConfigCommandError::Node { path: path(), source })?;
             let forming =
-                if config.cluster.form { "; it forms the cluster: for the first start only" } else { "" };
+                if config.cluster.form { "; bootstraps the cluster (first start only)" } else { "" };
             Ok(format!("node {} of cluster {}{forming}", config.node.id, config.cluster.id))
         }
         Kind::Metadata => {
@@ -227,10 +226,10 @@ fn kind(file: &Path, given: &Table, overrides: &Overrides) -> Result<Kind, Confi
         [kind] => Ok(kind),
         _ => Err(ConfigCommandError::Foreign {
             path: file.to_owned(),
-            reason: "this is no configuration of Evenkeel: that of a node has a section [node], that of a \
-                     metadata server a section [metadata], that of a router a section [http], that of a canary a \
-                     section [canary], and that of a client the key seeds"
-                .to_owned(),
+            reason:
+                "not an Evenkeel configuration: expected a section [node], [metadata], [http] (router) or \
+                 [canary], or the key seeds (client)"
+                    .to_owned(),
         }),
     }
 }
@@ -266,7 +265,7 @@ fn show(file: &Path, overrides: &Overrides) -> Result<Vec<Shown>, ConfigCommandE
     };
     let values = values.map_err(|error| ConfigCommandError::Foreign {
         path: file.to_owned(),
-        reason: format!("a value cannot be shown: {error}"),
+        reason: format!("cannot display a value: {error}"),
     })?;
     let set: Vec<String> = match kind {
         // Clients do not look at the environment.
@@ -355,7 +354,7 @@ mod tests {
             assert!(error.contains("ca.pem"), "{error}");
         }
         assert!(check("[node]\nid = 1").contains("missing field"));
-        assert!(check("[package]\nname = \"x\"").contains("this is no configuration of Evenkeel"));
+        assert!(check("[package]\nname = \"x\"").contains("not an Evenkeel configuration"));
         assert!(check("[node").contains("TOML parse error"));
     }
 }

@@ -18,14 +18,15 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Arguments of `evenkeel console`.
 #[derive(Args)]
 pub struct ConsoleArguments {
-    /// Client configuration of the cluster, or its directory: that of `evenkeel dev`, or `operator` of `evenkeel init`.
+    /// Client configuration file or its directory: the data directory of `evenkeel dev`, or `operator` from `evenkeel
+    /// init`.
     #[arg(long, value_name = "FILE", default_value = "./evenkeel-data/client.toml", value_parser = client_file())]
     cluster: PathBuf,
-    /// Port of the page; 0 for any free one.
+    /// Port to listen on; 0 picks a free port.
     #[arg(long, value_name = "PORT", default_value_t = 8080)]
     console_port: u16,
-    /// Address of the page. On one that others can reach, it asks for the name and the pass of a user who may read all
-    /// tables.
+    /// Address to listen on. A non-loopback address requires the name and password of a user with read permission on
+    /// all tables.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     listen: IpAddr,
 }
@@ -48,7 +49,7 @@ pub enum ConsoleError {
         source: io::Error,
     },
     /// Signals or threads could not be had.
-    #[error("the process could not be set up: {0}")]
+    #[error("cannot initialize the process: {0}")]
     Process(#[from] io::Error),
 }
 
@@ -95,7 +96,7 @@ async fn connect(config: ClientConfig, connected: &Followed) -> Result<(), Conso
             }
             Err(error) if error.blame() == Blame::Application => return Err(error.into()),
             Err(error) if !is_told => {
-                tell(format_args!("the cluster does not answer yet: {error}"));
+                tell(format_args!("the cluster is not reachable yet: {error}"));
                 is_told = true;
             }
             Err(_) => {}

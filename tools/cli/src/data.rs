@@ -23,24 +23,25 @@ use std::path::PathBuf;
 /// What can be done with tables and items.
 #[derive(Subcommand, Clone, Debug)]
 pub enum DataCommand {
-    /// Make, list, describe and delete tables, and see which keys take the most.
+    /// Create, list, describe and delete tables, and find hot keys.
     #[command(subcommand)]
     Table(table::TableCommand),
-    /// Show one item.
+    /// Get one item.
     ///
-    /// The table knows the types of its keys, so their values are enough: `evenkeel get voyages Evenkeel 1`.
+    /// Give only the key values; their types come from the table: `evenkeel get voyages Evenkeel 1`.
     Get(read::GetArguments),
-    /// Put one item into a table, in place of one with the same key. `evenkeel import` takes many.
+    /// Put one item, replacing any item with the same key. For bulk loads use `evenkeel import`.
     Put(write::PutArguments),
     /// Delete one item. `evenkeel table delete` deletes tables.
     Delete(write::DeleteArguments),
-    /// Show the items with one partition key, in the order of their sort keys.
+    /// List the items with one partition key, in sort key order.
     Query(read::QueryArguments),
     /// Show the items of a table.
     Scan(read::ScanArguments),
-    /// Write all items of a table to a file, which `evenkeel import` reads, and so does DynamoDB.
+    /// Export a table to a file that `evenkeel import` and DynamoDB can import.
     ///
-    /// Each line is an item in DynamoDB's JSON. What is written to the table meanwhile may be in the file or not.
+    /// Each line is one item in DynamoDB JSON. The export is not a snapshot: it may or may not include concurrent
+    /// writes.
     Export(export::ExportArguments),
 }
 
@@ -51,7 +52,7 @@ pub enum DataError {
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// The text is no item of the table.
-    #[error("this is no item of table {table}: {reason}")]
+    #[error("invalid item for table {table}: {reason}")]
     Item {
         /// The table.
         table: String,
@@ -59,9 +60,7 @@ pub enum DataError {
         reason: LineError,
     },
     /// The text says to delete an item.
-    #[error(
-        "this says that an item was deleted; `evenkeel delete` does that, and `evenkeel import` reads such files"
-    )]
+    #[error("the input is a deletion record, not an item; use `evenkeel delete` or `evenkeel import`")]
     Deletion,
     /// A value is not of the type of its key attribute.
     #[error("key attribute {name} of type {key_type}: {reason}")]
@@ -74,7 +73,7 @@ pub enum DataError {
         reason: ValueError,
     },
     /// A table with a sort key was asked for an item without one.
-    #[error("items of table {table} have the sort key {name} too; give its value behind that of {partition}")]
+    #[error("table {table} also has the sort key {name}; give its value after the value of {partition}")]
     NoSortKey {
         /// The table.
         table: String,
@@ -84,19 +83,18 @@ pub enum DataError {
         partition: String,
     },
     /// A table without a sort key was asked for one.
-    #[error("table {0} has no sort key; {1} is enough to name an item")]
+    #[error("table {0} has no sort key; give only the value of {1}")]
     SortKey(String, String),
     /// A value is empty or too long.
     #[error(
-        "a value of a partition key has 1 to {PARTITION_KEY_BYTES_MAX} bytes, one of a sort key 1 to \
-         {SORT_KEY_BYTES_MAX}"
+        "a partition key must have 1 to {PARTITION_KEY_BYTES_MAX} bytes, a sort key 1 to {SORT_KEY_BYTES_MAX}"
     )]
     KeyLength,
     /// There is no such item.
     #[error("table {0} has no item with this key")]
     NoItem(String),
     /// A stored item cannot be read.
-    #[error("a stored item cannot be read: {0}")]
+    #[error("cannot decode a stored item: {0}")]
     Malformed(#[from] evenkeel_model::ItemError),
     /// A file cannot be read or written.
     #[error("{}: {source}", path.display())]

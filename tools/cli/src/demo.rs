@@ -84,12 +84,12 @@ pub fn run(arguments: &DevArguments, metrics: &MetricsRenderer) -> Result<(), De
     ));
     runtime.block_on(write_and_read(&cluster, &mut steps))?;
     cluster.stop()?;
-    steps.done("everything stopped");
+    steps.done("cluster stopped");
     let cluster = start()?;
-    steps.done("everything started again from its logs");
+    steps.done("cluster restarted and recovered from the WAL");
     runtime.block_on(read_again(&cluster, &mut steps))?;
     cluster.stop()?;
-    steps.done("everything stopped");
+    steps.done("cluster stopped");
     announce(format_args!("done in {:.2} s", began.elapsed().as_secs_f64()));
     Ok(())
 }
@@ -117,7 +117,7 @@ async fn write_and_read(cluster: &LocalCluster, steps: &mut Steps) -> Result<(),
     for leg in 0..ITEMS {
         http.call("PutItem", &json!({"TableName": TABLE, "Item": http_item(leg)})).await?;
     }
-    steps.done(format_args!("HTTP: {ITEMS} items put one after another, each durable when answered"));
+    steps.done(format_args!("HTTP: {ITEMS} items put one after another, each durable when acknowledged"));
     read_over_http(&mut http, ITEMS, steps).await?;
 
     let client = native_client(&cluster.client_file()).await?;
@@ -125,7 +125,7 @@ async fn write_and_read(cluster: &LocalCluster, steps: &mut Steps) -> Result<(),
     for leg in ITEMS..2 * ITEMS {
         client.put(TABLE, native_item(leg)).await?;
     }
-    steps.done(format_args!("native: {ITEMS} items put one after another, each durable when answered"));
+    steps.done(format_args!("native: {ITEMS} items put one after another, each durable when acknowledged"));
     read_natively(&client, 2 * ITEMS, steps).await?;
     client.close().await;
     Ok(())

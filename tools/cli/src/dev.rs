@@ -32,53 +32,53 @@ const USER_TRIES: usize = 5;
 /// Arguments of `evenkeel dev`.
 #[derive(Args)]
 pub struct DevArguments {
-    /// Directory of the cluster's data, made if it does not exist [default: ./evenkeel-data].
+    /// Data directory, created if missing [default: ./evenkeel-data].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Port of the DynamoDB API on 127.0.0.1; 0 for any free one [default: 8000].
+    /// Port of the DynamoDB API on 127.0.0.1; 0 picks a free port [default: 8000].
     #[arg(long)]
     port: Option<u16>,
-    /// Port of the admin endpoint on 127.0.0.1, with /metrics, /livez, /readyz and /status; 0 for any free one.
+    /// Port of the admin endpoint on 127.0.0.1, with /metrics, /livez, /readyz and /status; 0 picks a free port.
     #[arg(long, default_value_t = 0)]
     admin_port: u16,
-    /// Number of storage nodes; fixed when the directory is made [default: 3].
+    /// Number of storage nodes; fixed when the directory is created [default: 3].
     #[arg(long)]
     nodes: Option<u16>,
-    /// Number of zones, to which nodes belong in turn; fixed when the directory is made [default: one for each node].
+    /// Number of zones, assigned to nodes round-robin; fixed when the directory is created [default: one per node].
     #[arg(long)]
     zones: Option<u16>,
-    /// Cores of each node; fixed when the directory is made [default: 1].
+    /// Cores per node; fixed when the directory is created [default: 1].
     #[arg(long)]
     cores_per_node: Option<u16>,
-    /// Number of metadata servers of their own. Without any, nodes tell the router where keys are.
+    /// Number of standalone metadata servers. With none, the nodes serve route lookups.
     #[arg(long, value_name = "N", default_value_t = 0)]
     metadata_servers: u16,
-    /// Run every node, the router and each metadata server as a process of its own, which is started again if it ends by
-    /// itself; the process ids are in DIR/node-1.pid ..., DIR/router.pid and DIR/metadata-1.pid ...
+    /// Run every node, the router and each metadata server as a separate process, restarted if it exits; the process
+    /// ids are in DIR/node-1.pid ..., DIR/router.pid and DIR/metadata-1.pid ...
     #[arg(long)]
     processes: bool,
-    /// Zone of the router, a, b, c ...: eventually consistent reads go to the replica there. Without it the
-    /// leaders of partitions answer them, so that applications under test see what they wrote.
+    /// Zone of the router (a, b, c ...): eventually consistent reads go to the replica there. By default leaders serve
+    /// them, so applications under test read their own writes.
     #[arg(long)]
     zone: Option<String>,
     /// Whether requests must be signed with an access key of the cluster: off, warn or enforce.
     #[arg(long, value_name = "MODE", default_value = "off")]
     authentication: AuthenticationMode,
-    /// Take settings of tables that would protect data, SSESpecification and ResourcePolicy, although they have no effect:
-    /// for templates that are written for DynamoDB.
+    /// Accept and ignore the unsupported security settings SSESpecification and ResourcePolicy, so that templates
+    /// written for DynamoDB work.
     #[arg(long)]
     accept_without_effect: bool,
-    /// Refuse requests above the throughput of their table, as DynamoDB does. Without it they are only counted: most
-    /// examples make tables of very few units.
+    /// Throttle requests over a table's throughput, as DynamoDB does. By default they are only counted, because most
+    /// examples provision very few units.
     #[arg(long)]
     throttle: bool,
-    /// Memory of all shards together, in MiB: an eighth for buffers and the program, and of the rest one half for what
-    /// is not in trees yet, one for pages of them.
+    /// Total memory of all shards, in MiB. An eighth is for buffers and the program; memtables and the page cache each
+    /// get half of the rest.
     #[arg(long, value_name = "MIB", default_value_t = memory_mib_default())]
     memory_mib: u32,
     #[command(flatten)]
     beside: BesideArguments,
-    /// Show the whole path on a temporary cluster, then exit.
+    /// Run an end-to-end demo on a temporary cluster, then exit.
     #[arg(long, conflicts_with_all = ["data", "port", "console_port", "canary"])]
     demo: bool,
 }
@@ -105,10 +105,10 @@ pub enum DevError {
     #[error(transparent)]
     KeyFile(#[from] KeyFileError),
     /// The key file is not the one that the cluster's users were made with.
-    #[error("the secret of user dev cannot be opened: {0}; put users.key back, or choose another directory")]
+    #[error("cannot decrypt the secret of user dev: {0}; restore users.key, or choose another directory")]
     Secret(#[from] SealError),
     /// Signals or threads could not be had.
-    #[error("the process could not be set up: {0}")]
+    #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
 }
 
@@ -180,7 +180,7 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
         };
         tokio::select! {
             () = signals.received() => tell("stopping"),
-            () = cluster.node_ended() => tell("a server has stopped by itself; stopping the others"),
+            () = cluster.node_ended() => tell("a server exited unexpectedly; stopping the others"),
         }
         beside.stop().await;
         Ok(cluster.stop()?)
@@ -217,9 +217,11 @@ async fn announce_access(cluster: &LocalCluster, mode: AuthenticationMode) -> Re
     let endpoint = format!("http://{}", cluster.endpoint());
     let key = first_user(cluster).await?;
     match mode {
-        AuthenticationMode::Off => announce("signatures:  not verified, any credentials will do"),
-        AuthenticationMode::Warn => announce("signatures:  verified and counted, any credentials will do"),
-        AuthenticationMode::Enforce => announce("signatures:  verified; `evenkeel user` makes access keys"),
+        AuthenticationMode::Off => announce("signatures:  not verified, any credentials are accepted"),
+        AuthenticationMode::Warn => {
+            announce("signatures:  verified and counted, any credentials are accepted")
+        }
+        AuthenticationMode::Enforce => announce("signatures:  verified; `evenkeel user` creates access keys"),
     }
     announce("");
     announce(format_args!("  export AWS_ENDPOINT_URL_DYNAMODB={endpoint}"));

@@ -23,10 +23,10 @@ const ROUTER_FILES: u64 = 256;
 /// Arguments of `evenkeel doctor`.
 #[derive(Args, Clone, Debug)]
 pub struct DoctorArguments {
-    /// The configuration of the node or other server that is to run here; without it, `evenkeel dev` is.
+    /// Configuration of the server that will run here [default: check for `evenkeel dev`].
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// How to print.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
@@ -41,7 +41,7 @@ pub enum DoctorError {
     #[error(transparent)]
     Core(#[from] CoreError),
     /// Something will not work.
-    #[error("this machine will not do: see {}", subjects.join(", "))]
+    #[error("this machine does not meet the requirements: see {}", subjects.join(", "))]
     Unfit {
         /// What is wrong.
         subjects: Vec<&'static str>,
@@ -115,7 +115,7 @@ fn asked(config: Option<&Path>) -> Result<(Needs, Option<PathBuf>), ConfigComman
         Kind::Canary => Ok((Needs::default(), None)),
         Kind::Client => Err(ConfigCommandError::Foreign {
             path: file.to_owned(),
-            reason: "clients ask nothing of their machine; give the file of a server".to_owned(),
+            reason: "clients have no machine requirements; give a server's configuration file".to_owned(),
         }),
     }
 }

@@ -26,7 +26,7 @@ pub enum HttpError {
         reason: String,
     },
     /// The service answered with an error.
-    #[error("{operation} answered {status}: {body}")]
+    #[error("{operation} returned {status}: {body}")]
     Refused {
         /// The operation.
         operation: &'static str,

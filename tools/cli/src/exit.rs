@@ -7,8 +7,8 @@ use std::process::ExitCode;
 const MEANINGS: [&str; 4] = [
     "done",
     "failed; the reason is on standard error",
-    "called wrongly; the reason is on standard error",
-    "the cluster has removed this node for good, and starting it again is useless",
+    "usage error; the reason is on standard error",
+    "this node was permanently removed from the cluster; do not restart it",
 ];
 const _: () = assert!((REMOVED_STATUS as usize) < MEANINGS.len());
 

@@ -16,15 +16,15 @@ use tokio::task::LocalSet;
 /// Arguments of `evenkeel gameday`.
 #[derive(Args)]
 pub struct GamedayArguments {
-    /// What goes wrong, when, for how long, and which alarms must fire: a TOML file.
+    /// TOML file with the faults to inject, their timing and the expected alarms.
     #[arg(value_name = "PLAN")]
     plan: PathBuf,
     #[command(flatten)]
     machines: MachinesArguments,
-    /// Directory for the report, made if it does not exist.
+    /// Report directory, created if missing.
     #[arg(long, value_name = "DIR", default_value = "./gameday")]
     out: PathBuf,
-    /// Print every command with its machine and its time, and run none.
+    /// Print each command with its machine and time, without running it.
     #[arg(long)]
     dry_run: bool,
 }
@@ -53,7 +53,7 @@ pub enum GamedayCommandError {
     #[error(transparent)]
     Day(#[from] GamedayError),
     /// Signals or threads could not be had.
-    #[error("the process could not be set up: {0}")]
+    #[error("cannot initialize the process: {0}")]
     Process(#[from] io::Error),
     /// The result cannot be printed.
     #[error(transparent)]

@@ -40,25 +40,26 @@ pub struct ImportArguments {
     /// Create the table first, unless it exists with the same keys.
     #[arg(long, requires = "partition_key")]
     pub create: bool,
-    /// Partition key of the table to create; its type is S unless given.
+    /// Partition key of the table to create; the default type is S.
     #[arg(long, value_name = "NAME[:S|N|B]", requires = "create", value_parser = key_attribute)]
     pub partition_key: Option<KeyAttribute>,
-    /// Sort key of the table to create; its type is S unless given.
+    /// Sort key of the table to create; the default type is S.
     #[arg(long, value_name = "NAME[:S|N|B]", requires = "create", value_parser = key_attribute)]
     pub sort_key: Option<KeyAttribute>,
-    /// Client configuration of the cluster, or its directory: that of `evenkeel dev`, or `operator` of `evenkeel init`.
+    /// Client configuration file or its directory: the data directory of `evenkeel dev`, or `operator` from `evenkeel
+    /// init`.
     #[arg(long, value_name = "FILE", default_value = "./evenkeel-data/client.toml", value_parser = client_file())]
     pub cluster: PathBuf,
-    /// How items are written; `auto` tells it for each file by how it begins.
+    /// Input format; `auto` detects it per file.
     #[arg(long, value_enum, default_value_t = FormatChoice::Auto)]
     pub format: FormatChoice,
     /// Puts in flight.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub concurrency: u16,
-    /// What a column of CSV that is no key holds: text, a number, base64, or true and false; may be repeated.
+    /// Type of a non-key CSV column: string, number, base64 binary or boolean; may be repeated.
     #[arg(long = "column", value_name = "NAME:S|N|B|BOOL", value_parser = column)]
     pub columns: Vec<Column>,
-    /// Encoding of text without a byte order mark, such as windows-1252; UTF-8 unless given.
+    /// Encoding of text without a byte order mark, such as windows-1252 [default: UTF-8].
     #[arg(long, value_name = "NAME", value_parser = encoding_by_name)]
     pub encoding: Option<&'static Encoding>,
     /// Write FILE:LINE of each acknowledged item to this file.
@@ -75,15 +76,15 @@ pub struct ImportArguments {
 /// The notation of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum FormatChoice {
-    /// Told by how each file begins.
+    /// Detect from the start of each file.
     Auto,
-    /// JSON's own types.
+    /// Plain JSON.
     Plain,
     /// DynamoDB's typed JSON, bare, under `Item`, or as incremental exports have it.
     Dynamodb,
     /// Amazon Ion, text or binary, with each item under `Item`.
     Ion,
-    /// Rows of text under a header.
+    /// CSV with a header row.
     Csv,
 }
 
@@ -97,7 +98,7 @@ pub enum ImportError {
     #[error(transparent)]
     Folder(#[from] FolderError),
     /// A list would be written over a file of items.
-    #[error("{} is to be imported, not written over; name another file for the list", .0.display())]
+    #[error("{} is an input file and would be overwritten; choose another output file", .0.display())]
     ListOverSource(PathBuf),
     /// The program's own surroundings failed.
     #[error("cannot {action}: {source}")]
@@ -173,7 +174,7 @@ pub fn key_attribute(text: &str) -> Result<KeyAttribute, String> {
         .ok_or_else(|| format!("key type {type_name:?} is not one of S, N and B"))?;
     let bytes_max = evenkeel_model::limits::KEY_ATTRIBUTE_NAME_BYTES_MAX;
     if !(1..=bytes_max).contains(&name.len()) {
-        return Err(format!("the name of a key attribute has 1 to {bytes_max} bytes"));
+        return Err(format!("a key attribute name must have 1 to {bytes_max} bytes"));
     }
     Ok(KeyAttribute { name: name.to_owned(), key_type })
 }

@@ -37,45 +37,45 @@ const OPERATOR: &str = "operator";
 /// What the secrets of users are sealed under.
 const KEY_FILE: &str = "users.key";
 /// Why a machine or an API cannot have some names.
-const KEPT_FOR_ROLES: &str = "names that end with .evenkeel stand for roles of the cluster";
+const KEPT_FOR_ROLES: &str = "names ending in .evenkeel are reserved for cluster roles";
 
 /// Arguments of `evenkeel init`.
 #[derive(Args, Clone, Debug)]
 pub struct InitArguments {
-    /// Machines that run a node, and a router beside it: the names or IP addresses by which they reach each other.
+    /// Host names or IP addresses of the machines that each run a node and a router.
     ///
-    /// Add the availability zone of each, as in db1=a. Without it each machine counts as a zone of its own.
+    /// Append the availability zone, as in db1=a. By default each machine is its own zone.
     #[arg(value_name = "HOST[=ZONE]", value_parser = parse_host)]
     #[arg(required_unless_present_all = ["add", "metadata"], required_unless_present = "canaries")]
     machines: Vec<(String, String)>,
-    /// A machine that runs a router only; the machines of nodes then run none. May be given many times.
+    /// A dedicated router machine; may be repeated. Node machines then run no router.
     #[arg(long = "router", value_name = "HOST[=ZONE]", value_parser = parse_host)]
     routers: Vec<(String, String)>,
-    /// A machine that runs a metadata server, maybe beside others. May be given many times.
+    /// A machine that runs a metadata server, alone or with other services; may be repeated.
     ///
-    /// These servers tell routers and clients where keys are. Without any, the nodes that hold the catalogue do so, which
+    /// Metadata servers answer route lookups from routers and clients. By default the catalogue's nodes do this, which
     /// is enough for a dozen nodes.
     #[arg(long, value_name = "HOST[=ZONE]", value_parser = parse_host)]
     metadata: Vec<(String, String)>,
-    /// A further name by which applications call the routers, such as that of a load balancer. May be given many times.
+    /// Additional host name for the routers' certificates, such as a load balancer's; may be repeated.
     #[arg(long = "http-name", value_name = "NAME", conflicts_with = "add", value_parser = parse_http_name)]
     http_names: Vec<String>,
     /// The directory to write to.
     #[arg(long = "dir", value_name = "DIR", default_value = "./evenkeel-cluster")]
     directory: PathBuf,
-    /// Add the machines to the cluster that the directory holds.
+    /// Add the machines to the existing cluster in the directory.
     #[arg(long)]
     add: bool,
-    /// The node that has lost its disk, and whose copies the new node takes over.
+    /// Id of the node that lost its disk; the new node takes over its replicas.
     #[arg(long, value_name = "ID", requires = "add")]
     replaces: Option<u32>,
-    /// Write what a cluster of an earlier version lacks: a canary beside each router, and the list of machines.
+    /// Add the files that earlier versions did not generate: a canary configuration per router, and the machine list.
     #[arg(long, requires = "add", conflicts_with_all = ["machines", "routers", "metadata", "replaces"])]
     canaries: bool,
-    /// Processors that each node uses; fixed at its first start.
+    /// CPU cores per node; fixed at the node's first start.
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=1024))]
     cores_per_node: u16,
-    /// Where nodes keep their data on their machines.
+    /// Data directory on the nodes' machines.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/evenkeel", conflicts_with = "add")]
     data: String,
 }
@@ -87,7 +87,7 @@ pub enum InitError {
     #[error(transparent)]
     Cluster(#[from] ClusterFault),
     /// The directory is taken.
-    #[error("{} holds a cluster; add machines to it with --add, or choose another directory", directory.display())]
+    #[error("{} already holds a cluster; add machines to it with --add, or choose another directory", directory.display())]
     Taken {
         /// The directory.
         directory: PathBuf,
@@ -125,11 +125,11 @@ pub enum InitError {
 fn parse_host(text: &str) -> Result<(String, String), &'static str> {
     let (host, zone) = text.split_once('=').unwrap_or((text, text));
     match host {
-        OPERATOR => Err("the directory of this name is for the operator"),
+        OPERATOR => Err("this name is reserved for the operator's directory"),
         _ if authority::is_role(host) => Err(KEPT_FOR_ROLES),
         // Nodes must find the machine by it, and its certificate must be able to carry it.
         _ if !is_host(host) || !authority::is_host(host) => {
-            Err("it must be the name or the IP address of a machine, without a port or a dot at the end")
+            Err("expected a host name or IP address, without a port or trailing dot")
         }
         _ if zone.is_empty() => Err("the zone is empty"),
         _ => Ok((host.to_owned(), zone.to_owned())),
@@ -139,9 +139,7 @@ fn parse_host(text: &str) -> Result<(String, String), &'static str> {
 fn parse_http_name(text: &str) -> Result<String, &'static str> {
     match text {
         _ if authority::is_role(text) => Err(KEPT_FOR_ROLES),
-        _ if !authority::is_host(text) => {
-            Err("it must be a host name or an IP address, without scheme and port")
-        }
+        _ if !authority::is_host(text) => Err("expected a host name or IP address, without a scheme or port"),
         _ => Ok(text.to_owned()),
     }
 }
@@ -343,10 +341,10 @@ mod tests {
         let directory = directory.path().join("cluster");
         for name in ["https://db.example.com", "db.example.com:8000", ""] {
             let error = init(&directory, &["db1", "--http-name", name]).unwrap_err();
-            assert!(error.contains("without scheme and port"), "{error}");
+            assert!(error.contains("without a scheme or port"), "{error}");
         }
         for of_a_role in [&["db1.evenkeel"][..], &["db1", "--http-name", "db.evenkeel"]] {
-            assert!(init(&directory, of_a_role).unwrap_err().contains("stand for roles"));
+            assert!(init(&directory, of_a_role).unwrap_err().contains("reserved for cluster roles"));
         }
         for host in ["db1.", "db1-", "db1:7101", "*.example.com"] {
             assert!(init(&directory, &[host]).unwrap_err().contains("without a port"), "{host}");
@@ -372,7 +370,7 @@ mod tests {
         let client = ClientConfig::from_file(&directory.join("operator/client.toml")).unwrap();
         assert_eq!(client.seeds, ["db1:7101", "db3:7101", "db4:7101", "db2:7101"]);
         let error = init(&directory, &["db3", "--add"]).unwrap_err();
-        assert!(error.starts_with("db3 has a node already") && error.contains("--replaces 3"), "{error}");
+        assert!(error.starts_with("db3 already has a node") && error.contains("--replaces 3"), "{error}");
     }
 
     #[test]
@@ -433,7 +431,7 @@ mod tests {
         for word in ["db1:7101", "db1=", "operator", "a/b", ".."] {
             assert!(init(directory.path(), &[word]).is_err(), "{word}");
         }
-        assert!(init(directory.path(), &["db1", "db1"]).unwrap_err().contains("db1 has a node already"));
+        assert!(init(directory.path(), &["db1", "db1"]).unwrap_err().contains("db1 already has a node"));
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 }

@@ -27,16 +27,16 @@ const DATA: &str = "data";
 /// Arguments of `evenkeel inspect`.
 #[derive(Args, Clone, Debug)]
 pub struct InspectArguments {
-    /// Directory of `evenkeel dev`, of a node, or of a shard.
+    /// Data directory of `evenkeel dev`, a node or a shard.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Read every page of every tree too, and check it against its place.
+    /// Also read and verify every page of every tree.
     #[arg(long)]
     verify: bool,
-    /// Only the partition of this number.
+    /// Only this partition.
     #[arg(long, value_name = "NUMBER")]
     partition: Option<u64>,
-    /// How to print.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
@@ -45,7 +45,7 @@ pub struct InspectArguments {
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
     /// There is no data of a node there.
-    #[error("{} holds no data of a node; give the directory of `evenkeel dev`, of a node, or of a shard", .0.display())]
+    #[error("{} holds no node data; give the directory of `evenkeel dev`, of a node, or of a shard", .0.display())]
     NoData(PathBuf),
     /// A directory or file cannot be read.
     #[error("{}: {source}", path.display())]
@@ -67,7 +67,7 @@ pub enum InspectError {
         source: OpenError,
     },
     /// Something is wrong with the files.
-    #[error("{faults} faults in {}", data.display())]
+    #[error("{faults} problems found in {}", data.display())]
     Faults {
         /// How many.
         faults: usize,
@@ -75,7 +75,7 @@ pub enum InspectError {
         data: PathBuf,
     },
     /// The program's own surroundings failed.
-    #[error("the process could not be set up: {0}")]
+    #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
     /// The result cannot be printed.
     #[error(transparent)]
@@ -178,7 +178,7 @@ fn shown(shard: &Path, found: &Inspection, arguments: &InspectArguments) -> Stri
     }
     let mib = |blocks: u64| (blocks * BLOCK_BYTES as u64) as f64 / f64::from(1 << 20);
     lines.push(format!(
-        "  pages      flip {}, {:.1} MiB: {:.1} in use, {:.1} free, inventory {:.1}",
+        "  pages      checkpoint {}, {:.1} MiB: {:.1} in use, {:.1} free, manifest {:.1}",
         found.flip,
         mib(found.blocks_total),
         mib(found.space.used_blocks),
@@ -187,7 +187,7 @@ fn shown(shard: &Path, found: &Inspection, arguments: &InspectArguments) -> Stri
     ));
     if let Some(log) = &found.log {
         lines.push(format!(
-            "  log        {} segments of {} bytes ({} more are free), {} frames, {} entries, {} bytes",
+            "  WAL        {} segments of {} bytes ({} more are free), {} frames, {} entries, {} bytes",
             found.segments.len(),
             found.segment_bytes,
             found.segments_free,
@@ -199,7 +199,9 @@ fn shown(shard: &Path, found: &Inspection, arguments: &InspectArguments) -> Stri
         lines.extend(segments.map(|(file, sequence)| format!("    segment {sequence} in {file}")));
         if let Some(cut) = &log.cut {
             let (file, offset) = (&cut.file, cut.offset);
-            lines.push(format!("    unacknowledged tail from {file} at offset {offset}, which a start cuts"));
+            lines.push(format!(
+                "    unacknowledged tail from {file} at offset {offset}, truncated at the next start"
+            ));
         }
     }
     lines.extend(
@@ -207,7 +209,8 @@ fn shown(shard: &Path, found: &Inspection, arguments: &InspectArguments) -> Stri
     );
     lines.extend(found.faults.iter().map(|fault| format!("  FAULT      {fault}")));
     if found.faults.is_empty() {
-        let whole = if arguments.verify { "  verified" } else { "  no fault; --verify looks at every page" };
+        let whole =
+            if arguments.verify { "  verified" } else { "  no problems found; --verify checks every page" };
         lines.push(whole.to_owned());
     }
     lines.join("\n") + "\n"

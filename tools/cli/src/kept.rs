@@ -211,6 +211,25 @@ fn command_lines_of_earlier_versions_are_understood() {
 }
 
 #[test]
+fn old_names_parse_like_their_replacements() {
+    let parsed = |line: &str| {
+        let words = ["evenkeel"].into_iter().chain(line.split_whitespace());
+        let matches = Arguments::command().try_get_matches_from(words);
+        matches.unwrap_or_else(|error| panic!("{line}: {error}"))
+    };
+    for (old, new) in [
+        (
+            "rollout b --back-to a --at-once 3 --patience 9m",
+            "rollout b --rollback-to a --parallel 3 --timeout 9m",
+        ),
+        ("user pass ann", "user password ann"),
+        ("table expiry t until", "table ttl t until"),
+    ] {
+        assert_eq!(parsed(old), parsed(new));
+    }
+}
+
+#[test]
 fn keys_of_earlier_versions_are_known() {
     for (sections, paths) in KEYS {
         for path in paths.split_whitespace() {

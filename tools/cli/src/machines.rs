@@ -11,18 +11,18 @@ use std::path::PathBuf;
 /// Which machines those are, and how they and the API are reached.
 #[derive(Args, Clone, Debug)]
 pub struct MachinesArguments {
-    /// The machines of the cluster, and how commands run there.
+    /// File that lists the cluster's machines and how to run commands on them.
     #[arg(long, value_name = "FILE", default_value = "./evenkeel-cluster/machines.toml")]
     machines: PathBuf,
-    /// Client configuration of the cluster, or its directory: `operator` of `evenkeel init`.
+    /// Client configuration file or its directory: `operator` from `evenkeel init`.
     #[arg(long, value_name = "FILE", default_value = "./evenkeel-data/client.toml")]
     #[arg(value_parser = client_file())]
     pub cluster: PathBuf,
     // No variables of the environment: those that applications are told by may lead to another cluster.
-    /// URL of the API. May be given many times [default: port 8000 of each machine with a router].
+    /// API URL; may be repeated [default: port 8000 of each router machine].
     #[arg(long = "endpoint", value_name = "URL")]
     endpoints: Vec<String>,
-    /// The authorities that the certificate of the API must come from, as a PEM file [default: that of the cluster].
+    /// CA bundle (PEM) for verifying the API's certificate [default: the cluster's CA].
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
 }
@@ -37,10 +37,7 @@ impl MachinesArguments {
         fleet.retain(|machine| {
             let is_member = is_member(state, machine);
             if !is_member {
-                tell(format_args!(
-                    "{} is left out: the cluster does not have its node any more",
-                    machine.host
-                ));
+                tell(format_args!("skipping {}: its node is no longer in the cluster", machine.host));
             }
             is_member
         });

@@ -68,83 +68,82 @@ struct Arguments {
 enum Command {
     /// Run a real cluster on this machine: three storage nodes and a router.
     ///
-    /// It serves until Ctrl-C or SIGTERM. What it prints need not be read: after `evenkeel dev | head -1` it serves on.
+    /// It serves until Ctrl-C or SIGTERM. It keeps serving if its output is closed, as in `evenkeel dev | head -1`.
     Dev(dev::DevArguments),
-    /// Run one storage node, or list, drain and remove the nodes of a cluster.
+    /// Run a storage node, or list, drain and remove nodes.
     ///
-    /// A node that was removed from its cluster for good ends with exit status 3. Starting it again is useless. After
-    /// SIGHUP it reads its file again, and says which new values need a restart.
+    /// A node that was removed from its cluster exits with status 3 and should not be restarted. SIGHUP reloads the
+    /// configuration and logs which changes need a restart.
     Node(node::NodeArguments),
-    /// Run one router: the DynamoDB HTTP API in front of a cluster.
+    /// Run a router, which serves the DynamoDB HTTP API.
     ///
-    /// After SIGHUP it reads its file again, and says which new values need a restart.
+    /// SIGHUP reloads the configuration and logs which changes need a restart.
     Router(router::RouterArguments),
-    /// Run one metadata server: it tells routers and clients where each key is.
+    /// Run a metadata server, which answers route lookups from routers and clients.
     ///
-    /// A small cluster needs none: the nodes that hold its catalogue do this. After SIGHUP the server reads its file
-    /// again, and says which new values need a restart.
+    /// A small cluster needs none: the catalogue's nodes do this. SIGHUP reloads the configuration and logs which
+    /// changes need a restart.
     Metadata(metadata::MetadataArguments),
-    /// Write the files of a cluster on machines of your own, and list what to do with them.
+    /// Generate configurations and certificates for a cluster, and print the deployment steps.
     ///
-    /// The list can be pasted into a shell: what is not a command is a comment.
+    /// The output can be pasted into a shell: every line is a command or a comment.
     Init(init::InitArguments),
-    /// Check configuration files, and show what they set.
+    /// Validate configuration files and show their effective values.
     Config(config::ConfigArguments),
-    /// Make, list and delete users of the DynamoDB API and their access keys.
+    /// Manage users of the DynamoDB API, their access keys and permissions.
     User(user::UserArguments),
-    /// Make, renew and show the certificates by which the processes of a cluster and its clients know each other.
+    /// Issue, renew and show the TLS certificates of servers and clients.
     Certs(certs::CertsArguments),
-    /// Show how a cluster is: its nodes by zone, which partitions lack copies, and how soon they will have them.
+    /// Show cluster health: nodes by zone, under-replicated partitions and repair progress.
     Status(status::StatusArguments),
-    /// Show how available the cluster was, by table, and what cost it.
+    /// Show past availability by table, and the events that reduced it.
     Availability(availability::AvailabilityArguments),
-    /// Run one canary: it asks the cluster as applications do, all the time, and tells when they would notice something.
+    /// Run a canary, which probes the cluster continuously and raises alarms.
     Canary(canary::CanaryArguments),
-    /// Let things go wrong on a cluster of your own, by a plan, and report who noticed.
+    /// Inject faults from a plan and report their impact.
     ///
-    /// Start it on a machine that is no part of the cluster: others may be cut off or turned off.
+    /// Run it from outside the cluster: the cluster's machines may be isolated or powered off.
     Gameday(gameday::GamedayArguments),
-    /// Bring the cluster to another version, zone by zone, and back by itself if applications would notice.
+    /// Upgrade the cluster zone by zone, and roll back automatically on client-visible errors.
     Rollout(rollout::RolloutArguments),
-    /// Show the cluster in a browser. Nothing can be changed there.
+    /// Serve a read-only web console.
     Console(console::ConsoleArguments),
-    /// Look at this machine: what it lacks for a node, a router or a metadata server, what follows from that, and what to do.
+    /// Check that this machine can run a node, router or metadata server, and suggest fixes.
     ///
-    /// This takes about a second, and leaves nothing behind. Exit status 1 means that something will not work. What only
-    /// works worse does not count.
+    /// Takes about a second and leaves no files. Exits with status 1 on a fatal problem, but not on a warning.
     Doctor(doctor::DoctorArguments),
-    /// Show where the copies of partitions are, who leads, and how far each copy is.
+    /// Show the replicas, leaders and lag of partitions; scrub and recover them.
     Partition(partition::PartitionArguments),
     #[command(flatten)]
     Data(data::DataCommand),
-    /// Show what has happened to one request, from the router to the disks.
+    /// Show the trace of one request, from the router to the disks.
     ///
-    /// A request is followed if it comes with the header x-evenkeel-trace, whatever its value, or as one of so many:
-    /// http.trace_every in the router's file says of how many. Nodes keep the newest ones in memory, thousands of them.
+    /// A request is traced if it has the header x-evenkeel-trace, with any value, or is sampled by the router's
+    /// http.trace_every setting. Nodes keep the latest few thousand traces in memory.
     Trace(trace::TraceArguments),
     /// Print a dashboard for Grafana, or alerts for Prometheus.
     Dashboard(dashboard::DashboardArguments),
-    /// Look at the files of nodes that do not run, and check that they are whole.
+    /// Inspect the data files of a stopped node and check their integrity.
     Inspect(inspect::InspectArguments),
-    /// Load files of items into a table: JSON, CSV, Ion, and exports of DynamoDB.
+    /// Load files of items into a table: JSON, CSV, Ion, and DynamoDB exports.
     ///
-    /// JSON: objects one after the other or in an array, each on a line or on many; plain, or with DynamoDB's types;
-    /// what `aws dynamodb scan` prints, and requests to put items as `batch-write-item` takes them, for one table;
-    /// exports of a table to S3, by their folder. An incremental export changes and deletes the items that it names.
+    /// JSON: a sequence or array of objects, in plain or DynamoDB JSON; `aws dynamodb scan` output; `batch-write-item`
+    /// put requests for one table; or the folder of an S3 export. An incremental export changes and deletes the items
+    /// that it names.
     ///
     /// CSV: the header names the attributes, the table's keys among them; commas, semicolons, tabs or bars separate the
-    /// columns. Keys of the table and its indexes have their declared types. Other columns are text, unless --column or a
-    /// header like `id (S),price (N)` says otherwise. An empty cell is an attribute that the item does not have.
+    /// columns. Keys of the table and its indexes have their declared types. Other columns are text, unless --column or
+    /// a header like `id (S),price (N)` says otherwise. An empty cell is an attribute that the item does not have.
     ///
-    /// Files may be compressed by gzip, zstd or bzip2. A bad line is told and passed over; the exit status is then 1.
+    /// Files may be compressed by gzip, zstd or bzip2. Bad lines are reported and skipped; the exit status is then 1.
     Import(import::ImportArguments),
-    /// Look at the archive of a cluster, which need not run.
+    /// List and verify a cluster's archive. The cluster need not be running.
     Archive(archive::ArchiveArguments),
-    /// Make tables of what an archive holds: one as of a second, or all of a cluster that is lost.
+    /// Restore a table to a point in time, a backup, or a lost cluster.
     Restore(restore::RestoreArguments),
-    /// Measure a cluster, another DynamoDB, or this machine.
+    /// Benchmark a cluster, any DynamoDB endpoint, or this machine.
     Bench(evenkeel_bench::BenchArguments),
-    /// Print the script with which a shell completes these commands. The Debian package installs it.
+    /// Print a shell completion script. The Debian package installs it.
     Completions(completions::CompletionsArguments),
     /// Write the manual pages, one for each command. The Debian package installs them.
     Manual(manual::ManualArguments),

@@ -8,7 +8,7 @@ use std::{fs, io};
 /// Arguments of `evenkeel manual`.
 #[derive(Args)]
 pub struct ManualArguments {
-    /// Where to write them; made if it does not exist.
+    /// Output directory, created if missing.
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 }

@@ -15,7 +15,7 @@ pub struct MetadataArguments {
     /// The server's configuration (TOML); `evenkeel init --metadata` writes it.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Stop in order also when standard input ends, for whoever watches this process.
+    /// Also shut down gracefully when standard input closes, for use under a supervisor.
     #[arg(long)]
     attached: bool,
 }
@@ -31,7 +31,7 @@ pub fn run(arguments: &MetadataArguments) -> Result<(), ServingError> {
 // The methods that a server has itself count more than those of the trait, so none of these calls itself.
 impl Server for MetadataHandle {
     type Config = MetadataConfig;
-    const WAITS_UNTIL: &'static str = "it knows all tables and partitions of the cluster";
+    const WAITS_UNTIL: &'static str = "it has loaded the partition map";
 
     fn load(file: &Path, overrides: &Overrides) -> Result<MetadataConfig, ConfigError> {
         MetadataConfig::load_with(file, overrides)

@@ -20,7 +20,7 @@ pub struct NodeArguments {
     /// The node's configuration (TOML); `evenkeel init` writes it.
     #[arg(long, value_name = "FILE", required = true)]
     config: Option<PathBuf>,
-    /// Stop in order also when standard input ends, for whoever watches this process.
+    /// Also shut down gracefully when standard input closes, for use under a supervisor.
     #[arg(long)]
     attached: bool,
 }
@@ -58,7 +58,7 @@ pub fn run(arguments: &NodeArguments) -> Result<(), NodeCommandError> {
 // The methods that a node has itself count more than those of the trait, so none of these calls itself.
 impl Server for NodeHandle {
     type Config = NodeConfig;
-    const WAITS_UNTIL: &'static str = "its log is read and, if it is new, the cluster takes it in";
+    const WAITS_UNTIL: &'static str = "its WAL is replayed and, if it is new, it has joined the cluster";
 
     fn load(file: &Path, overrides: &Overrides) -> Result<NodeConfig, ConfigError> {
         NodeConfig::load_with(file, overrides)

@@ -20,34 +20,34 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 /// What can be done with the nodes of a cluster.
 #[derive(Subcommand, Clone, Debug)]
 pub enum NodesCommand {
-    /// List the nodes: where they are, how they are, and what they hold.
+    /// List the nodes with their address, state and replicas.
     List {
         #[command(flatten)]
         cluster: ClusterArguments,
     },
-    /// Show which program each node runs, and which versions it speaks with the others.
+    /// Show each node's software, protocol and WAL format versions.
     Versions {
         #[command(flatten)]
         cluster: ClusterArguments,
     },
-    /// Move everything that a node holds to other nodes, so that it can be switched off.
+    /// Move all replicas off a node so that it can be shut down.
     Drain {
-        /// The node's number.
+        /// Node id.
         node: u32,
-        /// Wait until it holds nothing any more, or somebody lets it keep what it holds.
+        /// Wait until the drain finishes or is cancelled.
         #[arg(long)]
         wait: bool,
-        /// Let it keep what it holds after all, and take more.
+        /// Cancel the drain: the node keeps its replicas and accepts new ones.
         #[arg(long, conflicts_with = "wait")]
         cancel: bool,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
-    /// Remove a node that never comes back. What it held is copied to others at once. Its number is never used again.
+    /// Permanently remove a node. Its replicas are rebuilt elsewhere at once, and its id is never reused.
     ///
-    /// A node that runs and still holds copies is not removed; drain it first.
+    /// A running node that still holds replicas must be drained first.
     Remove {
-        /// The node's number.
+        /// Node id.
         node: u32,
         #[command(flatten)]
         cluster: ClusterArguments,
@@ -85,7 +85,7 @@ pub fn run(command: &NodesCommand) -> Result<(), ClusterError> {
 
 /// Waits until a node has nothing more to give away.
 async fn until_empty(client: &Client, node: NodeId) -> Result<ClusterState, ClusterError> {
-    let style = ProgressStyle::with_template("{bar:30} {pos} of {len} copies moved");
+    let style = ProgressStyle::with_template("{bar:30} {pos} of {len} replicas moved");
     // Shown on a terminal only.
     let bar = ProgressBar::new(0).with_style(style.expect("the template is right"));
     let (mut heard, mut known) = (Instant::now(), BTreeMap::new());
@@ -175,10 +175,10 @@ fn list(state: &ClusterState) -> String {
         "ZONE",
         "ADDRESS",
         "SHARDS",
-        "LIFE",
+        "STATE",
         "SINCE",
-        "COPIES",
-        "LEADS",
+        "REPLICAS",
+        "LEADERS",
         "REQUESTS/S",
         "USED",
         "FREE",
@@ -204,7 +204,7 @@ fn print_one(state: &ClusterState, node: NodeId, output: Output) -> Result<(), C
 }
 
 fn kept(node: &NodeState, awaited: &str) -> String {
-    format!("node {} keeps its {} copies until {awaited}", node.address.id, node.copies)
+    format!("node {} keeps its {} replicas until {awaited}", node.address.id, node.copies)
 }
 
 /// What becomes of a node whose life was changed.
@@ -212,16 +212,16 @@ fn changed(state: &ClusterState, node: &NodeState) -> String {
     let (id, copies) = (node.address.id, node.copies);
     match node.life {
         NodeLife::Draining if copies == 0 => {
-            format!("node {id} holds nothing that is needed: it can be switched off")
+            format!("node {id} is drained and can be shut down")
         }
         NodeLife::Draining => match awaited(state, node) {
             Some(awaited) => kept(node, &awaited),
             None => format!(
-                "node {id} has {copies} copies to give away; `evenkeel node drain {id} --wait` waits for that"
+                "node {id} has {copies} replicas to move; `evenkeel node drain {id} --wait` waits for that"
             ),
         },
-        NodeLife::Gone => format!("node {id} is removed for good"),
-        life => format!("node {id} is {life}, and keeps what it holds"),
+        NodeLife::Gone => format!("node {id} is permanently removed"),
+        life => format!("node {id} is {life} and keeps its replicas"),
     }
 }
 
@@ -281,15 +281,15 @@ pub mod tests {
         ];
         let state = state(nodes);
         let said = |id| changed(&state, find(&state, NodeId(id)).unwrap());
-        assert!(said(1).starts_with("node 1 has 7 copies to give away"), "{}", said(1));
-        assert_eq!(said(3), "node 3 keeps its 7 copies until another node of zone b is up");
-        assert!(said(5).ends_with("it can be switched off"), "{}", said(5));
+        assert!(said(1).starts_with("node 1 has 7 replicas to move"), "{}", said(1));
+        assert_eq!(said(3), "node 3 keeps its 7 replicas until another node of zone b is up");
+        assert!(said(5).ends_with("is drained and can be shut down"), "{}", said(5));
         let wide = ["a", "c", "d"].map(|zone| node(9, zone, NodeLife::Up, 0));
         let wide = ClusterState { nodes: [&state.nodes[2..3], &wide].concat(), ..state.clone() };
         assert_eq!(awaited(&wide, &wide.nodes[0]), None, "its copies may go to another zone");
         let small = ClusterState { copies_wanted: 1, partitions: [0, 7, 0, 0], ..state.clone() };
         let told = changed(&small, find(&small, NodeId(1)).unwrap());
-        assert_eq!(told, "node 1 keeps its 7 copies until there are nodes in three zones");
+        assert_eq!(told, "node 1 keeps its 7 replicas until there are nodes in three zones");
     }
 
     #[test]
@@ -300,7 +300,7 @@ pub mod tests {
             let nodes = vec![node(1, "a", life, 7), node(2, "a", NodeLife::Up, 7), node(3, "b", life, 7)];
             held_up(&ClusterState { waiting: waiting.clone(), ..state(nodes) })
         };
-        let alone = "node 3 keeps its 7 copies until another node of zone b is up";
+        let alone = "node 3 keeps its 7 replicas until another node of zone b is up";
         assert_eq!(held_up(NodeLife::Draining), format!("\n{alone}\n{full}\n"));
         assert_eq!(held_up(NodeLife::Up), "");
     }

@@ -16,9 +16,9 @@ pub struct PrintError(io::Error);
 /// How to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For a person.
+    /// Human-readable text.
     Table,
-    /// For a program.
+    /// Machine-readable JSON.
     Json,
 }
 

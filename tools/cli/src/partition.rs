@@ -25,51 +25,51 @@ use std::path::PathBuf;
 pub struct PartitionArguments {
     #[command(subcommand)]
     command: PartitionCommand,
-    /// Client configuration of the cluster, or its directory: that of `evenkeel dev`, or `operator` of `evenkeel init`.
+    /// Client configuration file or its directory: the data directory of `evenkeel dev`, or `operator` from `evenkeel
+    /// init`.
     #[arg(long, global = true, value_name = "FILE", default_value = "./evenkeel-data/client.toml")]
     #[arg(value_parser = client_file())]
     cluster: PathBuf,
-    /// How to print.
+    /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
 #[derive(Subcommand, Clone, Debug)]
 enum PartitionCommand {
-    /// List partitions: table, leader, copies, and how many slots the slowest copy has still to apply.
+    /// List partitions with their table, leader, replicas and the slowest replica's lag in slots.
     List {
-        /// Only those of this table.
+        /// Only this table's partitions.
         #[arg(long)]
         table: Option<String>,
     },
-    /// Show one partition: its range, what it knows of its table, and ballot, slots, lag and content of each copy.
+    /// Show a partition's key range and table settings, and each replica's ballot, slots, lag and checksum.
     Describe {
-        /// Its number; 0 is the catalogue.
+        /// Partition id; 0 is the catalogue.
         partition: u64,
     },
-    /// Compare now what all replicas hold; one that differs from most copies its content again.
+    /// Run a consistency check now. A replica that differs from the majority is rebuilt.
     Scrub {
-        /// The number of a partition, or the name of a table.
+        /// Partition id or table name.
         #[arg(value_name = "ID|TABLE")]
         what: String,
-        /// Compare with what the archive gives as well, and name the keys that differ.
+        /// Also compare with the archive and list the key ranges that differ.
         #[arg(long)]
         reference: bool,
     },
-    /// Have the only copy of a partition go on without what its disk has lost. A partition with other copies needs none
-    /// of this: it makes a new one by itself.
+    /// Return a partition's only replica to service without the data that its disk lost. Partitions with other replicas
+    /// are repaired automatically.
     Recover {
-        /// Its number; 0 is the catalogue.
+        /// Partition id; 0 is the catalogue.
         partition: u64,
-        /// Says that what is lost may be lost: acknowledged writes will be gone. The node's log and `partition describe` name
-        /// what the copy lacks.
+        /// Confirm that acknowledged writes will be lost. The node's log and `partition describe` show what is missing.
         #[arg(long, required = true)]
         accept_loss: bool,
     },
     /// End the quarantine of a replica that crashed its node repeatedly. Run it on that node's machine, then restart the
     /// node.
     Release {
-        /// The partition's number, as `evenkeel status` shows it.
+        /// Partition id, as shown by `evenkeel status`.
         partition: u64,
         /// Data directory of the node, or of `evenkeel dev`.
         #[arg(long, value_name = "DIR")]
@@ -112,7 +112,7 @@ pub enum PartitionError {
     #[error(transparent)]
     Data(#[from] Box<crate::inspect::InspectError>),
     /// Replicas differ, or could not be compared; which ones was printed.
-    #[error("{count} of {total} partitions differ or could not be compared to the end")]
+    #[error("{count} of {total} partitions differ or could not be fully compared")]
     Scrub {
         /// How many partitions.
         count: usize,
@@ -120,7 +120,7 @@ pub enum PartitionError {
         total: usize,
     },
     /// The program's own surroundings failed.
-    #[error("the process could not be set up: {0}")]
+    #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
     /// The result cannot be printed.
     #[error(transparent)]
@@ -203,7 +203,7 @@ async fn print_one(client: &Client, id: PartitionId, output: Output) -> Result<(
 async fn recover(config: ClientConfig, partition: u64, output: Output) -> Result<(), PartitionError> {
     let lost = evenkeel_client::accept_loss(config, PartitionId(partition)).await?;
     match output {
-        Output::Table => print(&format!("partition {partition} goes on without {lost}\n"))?,
+        Output::Table => print(&format!("partition {partition} resumes without {lost}\n"))?,
         Output::Json => print_json(&json!({ "partition": partition, "lost": lost }))?,
     }
     Ok(())
@@ -244,7 +244,7 @@ fn away(partitions: &[PartitionDescription]) -> BTreeSet<String> {
     let replicas = partitions.iter().flat_map(|partition| &partition.replicas);
     let line = |replica: &ReplicaDescription| {
         let reason = replica.state.as_ref().err()?;
-        Some(format!("?: {} is away: {reason}", place(replica)))
+        Some(format!("?: {} is unavailable: {reason}", place(replica)))
     };
     replicas.filter_map(line).collect()
 }
@@ -261,7 +261,7 @@ fn present(partitions: &[PartitionDescription]) -> String {
     };
     let names: Vec<String> = partitions.iter().take(NAMED_MAX).map(named).collect();
     match partitions.len() {
-        0 | 1 => format!("there is only {}, and others come with tables", names.join("")),
+        0 | 1 => format!("the only partition is {}, because there are no tables yet", names.join("")),
         2..=NAMED_MAX => format!("there are {}", names.join(", ")),
         count => {
             format!("there are {count}, among them {}; `evenkeel partition list` shows all", names.join(", "))
@@ -285,7 +285,7 @@ fn describe(partition: &PartitionDescription, known: &settings::Known) -> String
         let report = match &replica.state {
             Err(reason) => {
                 let unknown = std::array::from_fn::<String, 9, _>(|_| "?".to_owned());
-                return join(place, [&[format!("away: {reason}")][..], &unknown].concat());
+                return join(place, [&[format!("unavailable: {reason}")][..], &unknown].concat());
             }
             Ok(report) => report,
         };
@@ -305,7 +305,7 @@ fn describe(partition: &PartitionDescription, known: &settings::Known) -> String
     };
     let rows: Vec<[String; 12]> = partition.replicas.iter().map(row).collect();
     let place = ["REPLICA", "ZONE"];
-    let says = ["ROLE", "MEMBER", "BALLOT", "APPLIED", "END", "MARK", "CONTENT", "LAG", "ITEMS", "BYTES"];
+    let says = ["ROLE", "MEMBER", "BALLOT", "APPLIED", "END", "CHECKED", "CHECKSUM", "LAG", "ITEMS", "BYTES"];
     head + &columns(join(place, says.into()), &rows)
 }
 
@@ -403,7 +403,8 @@ mod tests {
             upper: None,
             replicas: vec![replica(2, "its certificate has expired"), replica(3, "no answer")],
         };
-        let expected = ["?: 2/0 is away: its certificate has expired", "?: 3/0 is away: no answer"];
+        let expected =
+            ["?: 2/0 is unavailable: its certificate has expired", "?: 3/0 is unavailable: no answer"];
         assert!(away(&[partition(1), partition(2)]).iter().eq(expected));
     }
 
@@ -418,7 +419,7 @@ mod tests {
             replicas: Vec::new(),
         };
         let said = |count: u64| present(&(0..count).map(partition).collect::<Vec<_>>());
-        assert_eq!(said(1), "there is only 0 (catalogue), and others come with tables");
+        assert_eq!(said(1), "the only partition is 0 (catalogue), because there are no tables yet");
         assert_eq!(said(3), "there are 0 (catalogue), 1 (t1), 2 (t2)");
         assert!(said(40).starts_with("there are 40, among them 0 (catalogue), 1 (t1)"), "{}", said(40));
         assert!(said(40).ends_with("9 (t9); `evenkeel partition list` shows all"), "{}", said(40));

@@ -37,7 +37,7 @@ impl ReloadSignal {
 /// Tells whoever sent the signal what came of it.
 pub fn tell_of_reload(file: &Path, changes: Result<Changes, ConfigError>) {
     match changes {
-        Ok(changes) => tell(Level::INFO, format_args!("{} was read again: {changes}", file.display())),
-        Err(error) => tell(Level::ERROR, format_args!("{error}\nwhat was read before stays in force")),
+        Ok(changes) => tell(Level::INFO, format_args!("{} reloaded: {changes}", file.display())),
+        Err(error) => tell(Level::ERROR, format_args!("{error}\nthe previous configuration stays in effect")),
     }
 }

@@ -39,15 +39,15 @@ pub struct RestoreArguments {
 
 #[derive(Subcommand, Clone, Debug)]
 enum RestoreCommand {
-    /// Make a table with what another one held at a time, or holds now.
+    /// Restore a table to a point in time, as a new table.
     ///
-    /// It gets the keys, indexes and throughput of that table, but no tags, stream or expiry.
+    /// Keys, indexes and throughput are restored; tags, stream and TTL settings are not.
     Table {
-        /// The table whose items are wanted.
+        /// Source table.
         source: String,
         /// The name of the new table.
         target: String,
-        /// The time, as in 2026-08-01T12:00:00Z; now unless given.
+        /// Restore time, as in 2026-08-01T12:00:00Z [default: now].
         #[arg(long, value_name = "TIME", value_parser = parse_moment)]
         at: Option<Timestamp>,
         #[command(flatten)]
@@ -55,10 +55,10 @@ enum RestoreCommand {
     },
     /// Create a table from a backup of any cluster, which need not exist any more.
     Backup(BackupRestore),
-    /// Bring the users, tables and backups of a lost cluster back, into a new one.
+    /// Restore the users, tables and backups of a lost cluster into a new one.
     ///
-    /// What the new cluster has already stays as it is, so this can be repeated, and goes on where it was interrupted.
-    /// Secrets of access keys are sealed: the routers of the new cluster need the key file of the lost one.
+    /// Existing data is left unchanged, so running it again resumes an interrupted restore. Secret access keys are
+    /// encrypted: the new routers need the lost cluster's key file.
     Cluster(ClusterRestore),
 }
 
@@ -80,7 +80,7 @@ pub enum RestoreError {
         reason: String,
     },
     /// A table has its items only.
-    #[error("its items are back, but not its stream, expiry or point-in-time recovery: {0}")]
+    #[error("its items are restored, but not its stream, TTL or point-in-time recovery: {0}")]
     Bare(Error),
     /// The archive does not reach the requested time.
     #[error(
@@ -117,13 +117,13 @@ pub enum RestoreError {
     KeyFile(#[from] UserError),
     /// The key file is not the lost cluster's.
     #[error(
-        "key file {} is not the lost cluster's: its users' secrets were sealed with another key file; start the new \
-         cluster with the old users.key, or give --without-users",
+        "key file {} is not the lost cluster's: its users' secrets were encrypted with another key file; \
+         start the new cluster with the old users.key, or give --without-users",
         .0.display()
     )]
     WrongKeyFile(PathBuf),
     /// Some tables were not restored.
-    #[error("{0} tables are not as they were; the reasons are above, and this can be repeated")]
+    #[error("{0} tables were not fully restored; fix the errors above and run the command again")]
     Unfinished(usize),
 }
 
@@ -195,7 +195,7 @@ fn print_restored(
 ) -> Result<(), RestoreError> {
     let at = shown_moment(time);
     match output {
-        Output::Table => print(&format!("table {target} has what {source} held at {at}\n"))?,
+        Output::Table => print(&format!("table {target} restored from {source} as of {at}\n"))?,
         Output::Json => print_json(&json!({ "table": target, "source": source, "at": at }))?,
     }
     Ok(())
@@ -258,7 +258,8 @@ async fn until_active(client: &Client, table: &str) -> Result<TableRow, RestoreE
                 // What was said before may be older than the end.
                 let said = client.restoring(table).await.map(|state| state.waits.join("; "));
                 let said = said.unwrap_or_default();
-                let reason = if said.is_empty() { "the log of the nodes says why".to_owned() } else { said };
+                let reason =
+                    if said.is_empty() { "see the nodes' logs for the cause".to_owned() } else { said };
                 return Err(RestoreError::Failed { table: table.to_owned(), reason });
             }
             // Who leads the catalogue may be changing.
@@ -269,7 +270,7 @@ async fn until_active(client: &Client, table: &str) -> Result<TableRow, RestoreE
             bar.set_length(bytes);
             bar.set_position(bytes_done);
             let waits: String = waits.first().map(|first| format!(", {first}")).unwrap_or_default();
-            bar.set_message(format!("{whole} of {partitions} partitions have enough copies{waits}"));
+            bar.set_message(format!("{whole} of {partitions} partitions have enough replicas{waits}"));
         }
         tokio::time::sleep(LOOK_PAUSE).await;
     }

@@ -29,33 +29,40 @@ const CANARY_PER_SECOND: u32 = 10;
 /// Arguments of `evenkeel rollout`.
 #[derive(Args, Clone, Debug)]
 pub struct RolloutArguments {
-    /// The Debian package of the next version.
-    #[arg(value_name = "NEXT.deb", required_unless_present = "finish", requires = "former")]
+    /// Debian package of the new version.
+    #[arg(value_name = "NEW.deb", required_unless_present = "finish", requires = "former")]
     next: Option<PathBuf>,
-    /// The package of the version that runs now. All machines get it back if applications would notice the next one.
-    #[arg(long = "back-to", value_name = "NOW.deb", required_unless_present = "finish")]
+    /// Debian package of the current version, reinstalled if the new one causes client-visible errors.
+    #[arg(
+        long = "rollback-to",
+        alias = "back-to",
+        value_name = "OLD.deb",
+        required_unless_present = "finish"
+    )]
     former: Option<PathBuf>,
     #[command(flatten)]
     machines: MachinesArguments,
-    /// Machines of a zone that get the version side by side.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    /// Number of machines in a zone to upgrade in parallel.
+    #[arg(long = "parallel", alias = "at-once")]
+    #[arg(value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     at_once: u16,
-    /// Begin with this machine: those before it have the version already, from a rollout that was interrupted.
+    /// Resume an interrupted rollout at this machine.
     #[arg(long, value_name = "HOST")]
     from: Option<String>,
-    /// How long the cluster is watched after each zone.
+    /// How long to monitor the cluster after each zone.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = evenkeel_bench::span::parse)]
     watch: Duration,
-    /// How long a service may take to start, and the cluster to be whole again.
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = evenkeel_bench::span::parse)]
+    /// How long to wait for a service to start and for all replicas to be in sync.
+    #[arg(long = "timeout", alias = "patience")]
+    #[arg(value_name = "TIME", default_value = "5m", value_parser = evenkeel_bench::span::parse)]
     patience: Duration,
-    /// Print the commands in their order, and run none.
+    /// Print the commands without running them.
     #[arg(long)]
     dry_run: bool,
-    /// Have all nodes write their logs in the latest version. Do this when you are sure that you will not go back.
+    /// Finalize the upgrade: switch all nodes to the latest WAL format. Rollback is then impossible.
     #[arg(long, conflicts_with_all = ["next", "former", "dry_run", "from"])]
     finish: bool,
-    /// Finish without a question: no node can go back to an earlier version afterwards.
+    /// Confirm --finish: nodes cannot be downgraded afterwards.
     #[arg(long, requires = "finish")]
     yes: bool,
 }
@@ -76,19 +83,19 @@ pub enum RolloutError {
     #[error(transparent)]
     Canary(#[from] ConfigError),
     /// The program's own surroundings failed.
-    #[error("the process could not be set up: {0}")]
+    #[error("cannot initialize the process: {0}")]
     Process(#[from] io::Error),
     /// The commands cannot be printed.
     #[error(transparent)]
     Print(#[from] PrintError),
     /// It does not begin.
-    #[error("no machine was touched: {0}")]
+    #[error("no machine was changed: {0}")]
     Refused(String),
     /// Somebody stopped it.
-    #[error("stopped; to go on, give the same command with --from {0}")]
+    #[error("stopped; to resume, run the same command with --from {0}")]
     Stopped(String),
     /// It went back by itself.
-    #[error("{reason}\nall machines of this rollout run {} again", former.display())]
+    #[error("{reason}\nall upgraded machines were rolled back to {}", former.display())]
     Beaten {
         /// Why.
         reason: String,
@@ -96,7 +103,7 @@ pub enum RolloutError {
         former: PathBuf,
     },
     /// It did not get back.
-    #[error("{reason}\nnot all machines are back. These commands are left:\n{commands}")]
+    #[error("{reason}\nthe rollback is incomplete. Run these commands to finish it:\n{commands}")]
     Stuck {
         /// Why.
         reason: String,
@@ -139,14 +146,14 @@ pub fn run(arguments: &RolloutArguments) -> Result<(), RolloutError> {
 /// Brings the machines the next version.
 async fn bring(arguments: &RolloutArguments, packages: Packages) -> Result<(), RolloutError> {
     if let Some(missing) = [&packages.next, &packages.former].into_iter().find(|package| !package.is_file()) {
-        return Err(RolloutError::Refused(format!("{} is no file", missing.display())));
+        return Err(RolloutError::Refused(format!("{} is not a file", missing.display())));
     }
     let client = Client::connect(ClientConfig::from_file(&arguments.machines.cluster)?).await?;
     let fleet = arguments.machines.fleet(&client.cluster_state().await?)?;
     let (from, at_once) = (arguments.from.as_deref(), usize::from(arguments.at_once));
     let steps = Steps::new(fleet.machines(), from, at_once, arguments.watch);
     let steps = steps.ok_or_else(|| {
-        RolloutError::Refused(format!("no machine of the cluster is called {}", from.unwrap_or("")))
+        RolloutError::Refused(format!("the cluster has no machine named {}", from.unwrap_or("")))
     })?;
     if arguments.dry_run {
         client.close().await;
@@ -180,10 +187,10 @@ fn interrupts() -> io::Result<watch::Sender<bool>> {
                 _ = hangup.recv() => false,
             };
             if told.send_replace(true) && is_typed {
-                tell("stopped in the middle of a machine: look at `evenkeel status` before you go on");
+                tell("interrupted while upgrading a machine: check `evenkeel status` before resuming");
                 std::process::exit(1);
             }
-            announce("this stops after the machine that it is at; once more to stop at once");
+            announce("stopping after the current machine; interrupt again to stop immediately");
         }
     });
     Ok(interrupted)

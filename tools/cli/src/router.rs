@@ -23,10 +23,10 @@ pub struct RouterArguments {
     /// The router's configuration (TOML); `evenkeel init` writes it.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Where the admin endpoint listens, instead of what the file says.
+    /// Port of the admin endpoint; overrides the configuration file.
     #[arg(long, value_name = "PORT")]
     admin_port: Option<u16>,
-    /// Stop in order also when standard input ends, for whoever watches this process.
+    /// Also shut down gracefully when standard input closes, for use under a supervisor.
     #[arg(long)]
     attached: bool,
 }
@@ -41,7 +41,7 @@ pub enum RouterCommandError {
     #[error(transparent)]
     Start(#[from] evenkeel_router::StartError),
     /// Signals or threads could not be had.
-    #[error("the process could not be set up: {0}")]
+    #[error("cannot initialize the process: {0}")]
     Process(#[from] io::Error),
 }
 
@@ -61,7 +61,7 @@ pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
         let mut signals = StopSignals::catch()?.and_end_of_input(arguments.attached);
         let mut reload = ReloadSignal::catch()?;
         let mut manager = ServiceManager::from_environment();
-        manager.starting("the cluster answers");
+        manager.starting("the cluster is reachable");
         let starting = tokio::task::spawn_blocking(|| evenkeel_router::start(config, metrics));
         let mut router = tokio::select! {
             started = starting => started.map_err(io::Error::from)??,

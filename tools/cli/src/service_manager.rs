@@ -40,7 +40,7 @@ impl ServiceManager {
 
     /// The process starts, and this is what it waits for.
     pub fn starting(&self, waits_until: &str) {
-        self.send(&format!("STATUS=starting; waits until {waits_until}"));
+        self.send(&format!("STATUS=starting; waiting until {waits_until}"));
     }
 
     /// The process does its work from now on.
@@ -58,7 +58,7 @@ impl ServiceManager {
         let state = moves.and_then(|()| health.map_err(|reason| format!("not ready: {reason}")));
         let status = state.err().map_or_else(|| "ready".to_owned(), |reason| reason.replace('\n', " "));
         if was_alive && !self.is_alive {
-            let next = "the service manager may end this process and start it again";
+            let next = "the service manager may restart this process";
             tell(Level::ERROR, format_args!("{status}; {next}"));
         }
         if status != self.status {

@@ -81,7 +81,7 @@ pub enum ServingError {
         source: io::Error,
     },
     /// Signals or threads could not be had.
-    #[error("the process could not be set up: {0}")]
+    #[error("cannot initialize the process: {0}")]
     Process(#[from] io::Error),
 }
 
@@ -146,7 +146,7 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
                 },
             }
         }
-        readiness.set(Err("it is stopping".to_owned()));
+        readiness.set(Err("shutting down".to_owned()));
         manager.stopping();
         Ok(server.stop()?)
     })

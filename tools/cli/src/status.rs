@@ -59,7 +59,10 @@ fn text(state: &ClusterState, problems: &Problems) -> String {
     let rows: Vec<_> = zones.into_iter().map(|(zone, nodes)| [zone.to_owned(), nodes.join(", ")]).collect();
     let mut lines = vec![columns(["ZONE", "NODES"], &rows), copies(state)];
     if state.stand_ins > 0 {
-        lines.push(format!("log replicas stand in for lost copies of {}", partitions(state.stand_ins)));
+        lines.push(format!(
+            "log replicas temporarily replace lost replicas of {}",
+            partitions(state.stand_ins)
+        ));
     }
     lines.extend(state.healing.as_ref().map(progress));
     lines.extend(state.endangered.iter().map(|partition| endangered(state, problems, partition)));
@@ -87,10 +90,10 @@ fn described(state: &ClusterState, node: &NodeState) -> String {
         NodeLife::Draining if node.copies > 0 => {
             let silent = match node.silent_ms {
                 0..SILENT_MS => String::new(),
-                silent_ms => format!(", silent for {}", span(silent_ms)),
+                silent_ms => format!(", unreachable for {}", span(silent_ms)),
             };
             let until = awaited(state, node).map_or(String::new(), |awaited| format!(" until {awaited}"));
-            format!("{id} draining{silent}, {} copies left{until}", node.copies)
+            format!("{id} draining{silent}, {} replicas left{until}", node.copies)
         }
         _ => format!("{id} {}", life(node)),
     }
@@ -105,8 +108,9 @@ fn copies(state: &ClusterState) -> String {
     let all = none + one + two + three;
     match (none, has_single_copies(state)) {
         (0, true) => {
-            format!("{} with one copy: for three, there must be nodes in three zones", partitions(all))
+            format!("{} with one copy: replication requires nodes in three zones", partitions(all))
         }
+        // Operators' scripts wait for this exact text (docs/operations.md).
         _ if three == all => format!("{} with three copies", partitions(all)),
         _ => format!(
             "{}: {three} with three copies, {two} with two, {one} with one, {none} with none",
@@ -118,7 +122,7 @@ fn copies(state: &ClusterState) -> String {
 fn progress(healing: &HealingState) -> String {
     let HealingState { left, total, left_ms } = *healing;
     let soon = left_ms.map_or(String::new(), |left_ms| format!(", about {} to go", span(left_ms)));
-    format!("{} of {total} copies made{soon}", total - left)
+    format!("{} of {total} replicas rebuilt{soon}", total - left)
 }
 
 fn endangered(state: &ClusterState, problems: &Problems, partition: &EndangeredPartition) -> String {
@@ -128,13 +132,13 @@ fn endangered(state: &ClusterState, problems: &Problems, partition: &EndangeredP
         let what = match known.map(|known| (known.life, known.silent_ms)) {
             Some((NodeLife::Draining, 0..SILENT_MS)) => "leaving",
             Some((NodeLife::Up | NodeLife::Suspect, _)) if problems.replica_count > 0 => "not in sync on",
-            Some((NodeLife::Joining | NodeLife::Up | NodeLife::Suspect, _)) => "not made yet on",
+            Some((NodeLife::Joining | NodeLife::Up | NodeLife::Suspect, _)) => "not yet created on",
             _ => "lost with",
         };
         format!(", {what} node {node}")
     };
     let missing: String = lost.iter().map(missing).collect();
-    format!("  partition {partition}: whole copies {copies}, voters {voters}{missing}")
+    format!("  partition {partition}: in-sync replicas {copies}, voters {voters}{missing}")
 }
 
 /// How many partitions lack copies beside those that are named, which have the fewest.
@@ -159,8 +163,8 @@ fn faulty(state: &ClusterState, servers: &[MetadataReport]) -> String {
     let line = |MetadataReport { server, state }: &MetadataReport| {
         let fault = match state {
             Ok(state) if state.is_whole => return None,
-            Ok(_) => "does not know all tables yet".to_owned(),
-            Err(reason) => format!("does not answer: {reason}"),
+            Ok(_) => "is still loading the partition map".to_owned(),
+            Err(reason) => format!("is unreachable: {reason}"),
         };
         Some(format!("metadata server {} {fault}\n", server.address))
     };
@@ -208,8 +212,8 @@ mod tests {
         ];
         assert_eq!(
             faulty(&cluster, &servers),
-            "metadata server m1:7100 does not know all tables yet\n\
-             metadata server m2:7100 does not answer: no answer within 2s\n"
+            "metadata server m1:7100 is still loading the partition map\n\
+             metadata server m2:7100 is unreachable: no answer within 2s\n"
         );
         let shown = shown::cluster(&cluster, &servers);
         assert_eq!(
@@ -246,12 +250,12 @@ mod tests {
         for expected in [
             "1 down for 3 min, replaced in 2 min",
             "6 down for 3 min, replaced once another node of zone d is up",
-            "2 draining, 3 copies left until another node of zone b is up",
-            "4 draining, silent for 40 s, 2 copies left\n",
+            "2 draining, 3 replicas left until another node of zone b is up",
+            "4 draining, unreachable for 40 s, 2 replicas left\n",
             "7 partitions: 2 with three copies, 4 with two, 1 with one, 0 with none",
-            "log replicas stand in for lost copies of 1 partition\n",
-            "4 of 10 copies made, about 90 s to go",
-            "  partition 9: whole copies 1, voters 2, lost with node 1, leaving node 2, not made yet on node 3\n  \
+            "log replicas temporarily replace lost replicas of 1 partition\n",
+            "4 of 10 replicas rebuilt, about 90 s to go",
+            "  partition 9: in-sync replicas 1, voters 2, lost with node 1, leaving node 2, not yet created on node 3\n  \
              and 4 more\n",
             "zone a has no other node\n",
         ] {
@@ -262,6 +266,10 @@ mod tests {
         let shrunk = ClusterState { copies_wanted: 1, partitions: [0, 0, 7, 0], ..hurt };
         assert!(text(&shrunk).contains("7 partitions: 0 with three copies, 7 with two"), "{}", text(&shrunk));
         let small = ClusterState { partitions: [0, 7, 0, 0], ..shrunk };
-        assert!(text(&small).contains("7 partitions with one copy: for three"), "{}", text(&small));
+        assert!(
+            text(&small).contains("7 partitions with one copy: replication requires"),
+            "{}",
+            text(&small)
+        );
     }
 }

@@ -11,7 +11,7 @@ use serde_json::Value;
 /// Arguments of `evenkeel trace`.
 #[derive(Args, Clone, Debug)]
 pub struct TraceArguments {
-    /// The id of the request: the header x-amzn-RequestId of its answer.
+    /// Request id, from the response header x-amzn-RequestId.
     #[arg(value_name = "ID")]
     request: String,
     #[command(flatten)]
@@ -26,7 +26,7 @@ pub enum TraceError {
     Cluster(#[from] ClusterError),
     /// None of them knows the request.
     #[error(
-        "no node has kept anything of request {request}; `evenkeel trace --help` says which requests are kept"
+        "no trace found for request {request}; `evenkeel trace --help` explains which requests are traced"
     )]
     Unknown {
         /// Its id.
@@ -68,7 +68,7 @@ async fn tell_of_silent(client: &Client, found: &FoundTrace) {
     let known = client.cluster_state().await.map(|state| state.nodes).unwrap_or_default();
     let is_gone = |id: NodeId| known.iter().any(|node| node.address.id == id && node.life == NodeLife::Gone);
     for (id, reason) in found.silent.iter().filter(|(id, _)| !is_gone(*id)) {
-        tell(format_args!("node {id} does not say what it has kept: {reason}"));
+        tell(format_args!("cannot fetch traces from node {id}: {reason}"));
     }
 }
 

@@ -22,77 +22,78 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub struct UserArguments {
     #[command(subcommand)]
     command: UserCommand,
-    /// Client configuration of the cluster, or its directory: that of `evenkeel dev`, or `operator` of `evenkeel init`.
+    /// Client configuration file or its directory: the data directory of `evenkeel dev`, or `operator` from `evenkeel
+    /// init`.
     #[arg(long, global = true, value_name = "FILE", default_value = "./evenkeel-data/client.toml")]
     #[arg(value_parser = client_file())]
     cluster: PathBuf,
-    /// The key file that secrets are sealed under, if the client configuration names none.
+    /// Key file that encrypts secret access keys, if the client configuration names none.
     #[arg(long, global = true, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Accept a key file that opens none of the existing secrets, to replace one that is lost or leaked.
+    /// Accept a key file that decrypts none of the existing secrets, to replace one that is lost or leaked.
     #[arg(long, global = true)]
     new_key_file: bool,
-    /// How to print.
+    /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
 #[derive(Subcommand, Clone, Debug)]
 enum UserCommand {
-    /// Make a user and its access key.
+    /// Create a user and an access key.
     Create {
-        /// 1 to 64 of a-z, A-Z, 0-9 and +=,.@_-
+        /// User name: 1 to 64 characters from a-z, A-Z, 0-9 and +=,.@_-
         name: String,
-        /// What the user may do, as `user allow` takes it; everything unless given.
-        #[arg(long, value_name = "RIGHT[:TABLE]", value_delimiter = ',', value_parser = right)]
+        /// Permissions, as for `user allow` [default: all].
+        #[arg(long, value_name = "PERMISSION[:TABLE]", value_delimiter = ',', value_parser = right)]
         allow: Vec<String>,
     },
-    /// Say what a user may do: this, and nothing else.
+    /// Replace a user's permissions.
     ///
-    /// `read` is reading items, `write` putting, changing and deleting them, `manage` making, changing and deleting
-    /// tables. Each holds for all tables, or for one, as in `read:orders`, or for those whose names begin alike, as in
-    /// `write:logs-*`. `all` is everything.
+    /// `read` allows reading items; `write` putting, updating and deleting items; `manage` creating, updating and
+    /// deleting tables. Each applies to all tables, to one (`read:orders`) or to a name prefix (`write:logs-*`). `all`
+    /// grants everything.
     Allow {
-        /// The user.
+        /// User name.
         name: String,
-        /// Its rights, or `all`, or `nothing`.
-        #[arg(required = true, value_name = "RIGHT[:TABLE]", value_delimiter = ',', value_parser = right)]
+        /// Permissions, or `all`, or `nothing`.
+        #[arg(required = true, value_name = "PERMISSION[:TABLE]", value_delimiter = ',', value_parser = right)]
         rights: Vec<String>,
     },
-    /// Give a user a new pass, in place of an earlier one: the password that admin ports ask for, with the user's name,
-    /// where others than their own machine can reach them.
+    /// Generate a user's password for admin endpoints on non-loopback addresses, replacing any previous one.
     ///
-    /// It opens nothing else. The user must have the right to read all tables.
+    /// It gives no access to the DynamoDB API. The user needs read permission on all tables.
+    #[command(name = "password", alias = "pass")]
     Pass {
-        /// The user.
+        /// User name.
         name: String,
     },
-    /// List users, their access keys and their rights.
+    /// List users with their access keys and permissions.
     List,
     /// Delete a user, its access keys and its sessions.
     Delete {
-        /// The user.
+        /// User name.
         name: String,
     },
-    /// Give a user a new access key; the one before it stays good until the next time.
+    /// Create a new access key for a user. The previous key stays valid until the next rotation.
     Rotate {
-        /// The user.
+        /// User name.
         name: String,
-        /// End all other access keys of the user at once.
+        /// Revoke the user's other access keys immediately.
         #[arg(long)]
         replace: bool,
     },
-    /// Make a temporary access key with a session token.
+    /// Create a temporary access key with a session token.
     Session {
-        /// The user.
+        /// User name.
         name: String,
-        /// How long it is good for.
+        /// Validity in minutes.
         #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=2160))]
         minutes: u32,
     },
-    /// Make a key file, for the nodes' operators and the routers; keep it safe and apart from backups.
+    /// Create the key file with which operators and routers encrypt secrets. Keep it secret and apart from backups.
     Key {
-        /// The file, which must not be there yet.
+        /// File to create; must not exist.
         file: PathBuf,
     },
 }
@@ -111,8 +112,8 @@ pub enum UserError {
     NoKeyFile(PathBuf),
     /// The key file is not the cluster's.
     #[error(
-        "key file {} is not this cluster's: its users' secrets were sealed with another key file; use the routers' \
-         users.key, or replace it with `evenkeel user rotate NAME --replace --new-key-file`",
+        "key file {} is not this cluster's: its users' secrets were encrypted with another key file; use \
+         the routers' users.key, or replace it with `evenkeel user rotate NAME --replace --new-key-file`",
         .0.display()
     )]
     WrongKeyFile(PathBuf),
@@ -126,7 +127,7 @@ pub enum UserError {
     #[error(transparent)]
     Rights(#[from] RightsError),
     /// The program's own surroundings failed.
-    #[error("the process could not be set up: {0}")]
+    #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
     /// The result cannot be printed.
     #[error(transparent)]

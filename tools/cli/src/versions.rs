@@ -31,15 +31,15 @@ fn text(nodes: &[NodeVersions]) -> String {
         [node.node.to_string(), program, requests, links, log]
     };
     let rows: Vec<_> = nodes.iter().map(row).collect();
-    let mut text = columns(["NODE", "PROGRAM", "REQUESTS", "LINKS", "LOG"], &rows);
+    let mut text = columns(["NODE", "VERSION", "PROTOCOL", "PEER PROTOCOL", "WAL"], &rows);
     for NodeVersions { node, versions } in nodes {
         if let Err(reason) = versions {
-            text += &format!("node {node} does not say what it speaks: {reason}\n");
+            text += &format!("node {node} did not report its versions: {reason}\n");
         }
     }
     let programs: BTreeSet<&str> = answers(nodes).map(|versions| versions.program.as_str()).collect();
     if programs.len() > 1 {
-        text += "The nodes do not all run the same program yet. Finish this upgrade before you begin another one.\n";
+        text += "The nodes do not all run the same version yet. Finish this upgrade before you begin another one.\n";
     }
     text + &waiting(nodes).unwrap_or_default()
 }
@@ -53,8 +53,8 @@ fn waiting(nodes: &[NodeVersions]) -> Option<String> {
     let older: Vec<String> = nodes.iter().filter(is_older).map(|node| node.node.to_string()).collect();
     (is_done && !older.is_empty()).then(|| {
         format!(
-            "The program before could still take up the logs of these nodes: {}. Run `evenkeel rollout --finish` when you \
-             will not go back to it. Until then the cluster does without what needs log version {LOG_VERSION}.\n",
+            "These nodes can still be rolled back: {}. Run `evenkeel rollout --finish` to finalize the \
+             upgrade. Until then, features that need WAL version {LOG_VERSION} are disabled.\n",
             older.join(", ")
         )
     })
@@ -99,8 +99,8 @@ mod tests {
     #[test]
     fn nodes_that_run_the_same_program_take_a_line_each() {
         let said = text(&[node(1, "0.1.0"), node(2, "0.1.0")]);
-        let line = |node: u32| format!("{node}     0.1.0    2-3       3      {LOG_VERSION}\n");
-        assert_eq!(said, format!("NODE  PROGRAM  REQUESTS  LINKS  LOG\n{}{}", line(1), line(2)));
+        let line = |node: u32| format!("{node}     0.1.0    2-3       3              {LOG_VERSION}\n");
+        assert_eq!(said, format!("NODE  VERSION  PROTOCOL  PEER PROTOCOL  WAL\n{}{}", line(1), line(2)));
     }
 
     #[test]
@@ -109,7 +109,7 @@ mod tests {
         let mut nodes = [node(1, this), node(2, this)];
         assert_eq!(waiting(&nodes), None);
         nodes[1].versions.as_mut().unwrap().log -= 1;
-        assert!(text(&nodes).contains("these nodes: 2. Run `evenkeel rollout --finish`"), "{}", text(&nodes));
+        assert!(text(&nodes).contains("rolled back: 2. Run `evenkeel rollout --finish`"), "{}", text(&nodes));
         nodes[0] = node(1, "0.0.1");
         assert_eq!(waiting(&nodes), None, "the upgrade comes first");
     }
@@ -119,7 +119,7 @@ mod tests {
         let silent = NodeVersions { node: NodeId(3), versions: Err("no answer within 2s".to_owned()) };
         let nodes = [node(1, "0.1.0"), node(2, "0.2.0"), silent];
         let said = text(&nodes);
-        assert!(said.contains("\nnode 3 does not say what it speaks: no answer within 2s\n"), "{said}");
+        assert!(said.contains("\nnode 3 did not report its versions: no answer within 2s\n"), "{said}");
         assert!(said.ends_with("before you begin another one.\n"), "{said}");
         assert_eq!(as_json(&nodes[2])["reason"], "no answer within 2s");
         assert_eq!(as_json(&nodes[1])["requests"]["highest"], 3);

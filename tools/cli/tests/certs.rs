@@ -73,7 +73,7 @@ fn who_wants_a_certificate_that_outlives_the_authority_is_told_when_that_ends() 
     let is_told = |arguments: &[&str]| {
         let output = certs(here, arguments);
         assert!(output.status.success(), "{arguments:?}: {output:?}");
-        String::from_utf8_lossy(&output.stderr).contains("all certificates end with their authority, on ")
+        String::from_utf8_lossy(&output.stderr).contains("all certificates expire with their CA on ")
     };
     assert!(!is_told(&["node", "1", "--days", "99"]) && is_told(&["node", "2"]));
     assert!(!is_told(&["renew", "--days", "99"]) && is_told(&["renew"]));

@@ -44,7 +44,7 @@ fn every_command_has_a_manual_page() {
     // Without the escapes of the format.
     let page = |name: &str| std::fs::read_to_string(pages.join(name)).unwrap_or_default().replace('\\', "");
     assert!(page("evenkeel.1").contains("evenkeel-router(1)"), "{}", page("evenkeel.1"));
-    assert!(page("evenkeel-node.1").contains("exit status 3"), "{}", page("evenkeel-node.1"));
+    assert!(page("evenkeel-node.1").contains("exits with status 3"), "{}", page("evenkeel-node.1"));
     assert!(page("evenkeel-node-drain.1").contains("--wait"), "{}", page("evenkeel-node-drain.1"));
 }
 

@@ -56,7 +56,7 @@ async fn names(archive: &Archive) -> BTreeMap<TableId, String> {
     let mut names = BTreeMap::from([(TableId::CATALOGUE, "(catalogue)".to_owned())]);
     match Catalogue::read(archive, Until::End).await {
         Ok(catalogue) => names.extend(catalogue.tables.into_iter().map(|table| (table.id, table.name))),
-        Err(error) => tell(format_args!("the names of tables cannot be read: {error}")),
+        Err(error) => tell(format_args!("cannot read table names: {error}")),
     }
     names
 }

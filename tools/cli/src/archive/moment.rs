@@ -10,7 +10,7 @@ const NS_PER_SECOND: u64 = 1_000_000_000;
 /// # Errors
 /// What it should look like.
 pub fn parse(text: &str) -> Result<Timestamp, String> {
-    read(text).ok_or_else(|| "a moment looks like 2026-08-01T12:00:00Z, in UTC".to_owned())
+    read(text).ok_or_else(|| "expected a UTC time such as 2026-08-01T12:00:00Z".to_owned())
 }
 
 fn read(text: &str) -> Option<Timestamp> {

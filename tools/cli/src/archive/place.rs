@@ -20,20 +20,20 @@ const LAST: char = '~';
 /// Where an archive is, and whose.
 #[derive(Args, Clone, Debug)]
 pub struct PlaceArguments {
-    /// Configuration of a node or router that says where the archive is.
+    /// Node or router configuration file with the archive's location.
     #[arg(long, value_name = "FILE", default_value = "./evenkeel-data/node-1/node.toml")]
     config: PathBuf,
-    /// Where the archive is, if no file says it: s3://BUCKET/PREFIX, az://CONTAINER/PREFIX, gs://BUCKET/PREFIX or
+    /// Archive location, instead of --config: s3://BUCKET/PREFIX, az://CONTAINER/PREFIX, gs://BUCKET/PREFIX or
     /// file:///DIRECTORY.
     #[arg(long, value_name = "URL", conflicts_with = "config")]
     url: Option<String>,
     /// An option of the object store at --url; may be repeated.
     #[arg(long = "option", value_name = "NAME=VALUE", requires = "url")]
     options: Vec<String>,
-    /// Ask this machine for credentials, as clouds offer it.
+    /// Use this machine's cloud instance credentials.
     #[arg(long, requires = "url")]
     instance_credentials: bool,
-    /// The id of the cluster that has written the archive, if there are several.
+    /// Id of the cluster that wrote the archive, if the store holds several.
     #[arg(long, value_name = "ID")]
     from: Option<ClusterId>,
 }
@@ -132,7 +132,7 @@ pub fn section_of(path: &Path) -> Result<StoreSection, ArchiveError> {
     let fault = |reason: String| ArchiveError::Config { path: path.to_owned(), reason };
     let text = std::fs::read_to_string(path).map_err(|error| fault(error.to_string()))?;
     let file: ConfigFile = toml::from_str(&text).map_err(|error| fault(error.to_string()))?;
-    let section = file.archive.ok_or_else(|| fault("it has no section [archive]".to_owned()))?;
+    let section = file.archive.ok_or_else(|| fault("missing section [archive]".to_owned()))?;
     let ArchiveSection { url, options, instance_credentials } = section;
     Ok(StoreSection { url, options, instance_credentials })
 }

@@ -61,7 +61,7 @@ pub async fn run(look: &LookArguments, reads_content: bool) -> Result<(), Archiv
     match look.output {
         Output::Table => {
             let lines: String = faults.iter().map(|fault| format!("{fault}\n")).collect();
-            print(&format!("{lines}{partitions} partitions and {bytes} bytes were looked at\n"))?;
+            print(&format!("{lines}{partitions} partitions and {bytes} bytes checked\n"))?;
         }
         Output::Json => print_json(&json!({ "partitions": partitions, "bytes": bytes, "faults": faults }))?,
     }
@@ -109,7 +109,7 @@ impl Verified<'_> {
         let last = Wanted::all(folder, Until::End);
         // What was split is looked at on the way to its halves, as far as they need it.
         if !is_over {
-            self.check(&last, "as it was last").await?;
+            self.check(&last, "latest state").await?;
         }
         let recovery = self.catalogue.recoveries.iter().find(|row| row.table == folder.table);
         if let Some(from) = recovery.and_then(|row| window(row, self.now_ms)) {
@@ -152,7 +152,7 @@ impl Verified<'_> {
         match plan(&self.archive.store, &wanted).await {
             // Nothing was written since, so it is what it was last.
             Err(RebuildError::Lacking(Lacking::NotYet { .. })) => Ok(()),
-            _ => self.check(&wanted, &format!("as it was at {}", shown_moment(from))).await,
+            _ => self.check(&wanted, &format!("state at {}", shown_moment(from))).await,
         }
     }
 
@@ -305,7 +305,7 @@ mod tests {
         };
         assert!(faults(90_000).await.is_empty());
         let found = faults(50_000).await;
-        assert!(found.len() == 1 && found[0].contains("as it was at 1970-01-01T00:00:50Z"), "{found:?}");
+        assert!(found.len() == 1 && found[0].contains("state at 1970-01-01T00:00:50Z"), "{found:?}");
         let gap = GapName { from: Timestamp(0), to: time, partition };
         archive.store.put(&gap.in_folder(folder), Default::default()).await.unwrap();
         assert!(faults(50_000).await.is_empty());

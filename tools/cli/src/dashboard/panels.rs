@@ -36,23 +36,23 @@ const fn panel(
 const HEALTH: &[Panel] = &[
     panel(
         "Ready",
-        "1 for each process that can work. /readyz of the others says why not.",
+        "1 for each ready process. For the others, /readyz gives the reason.",
         "short",
         &[("evenkeel_ready", "{{instance}}")],
     ),
     panel(
-        "Partitions by whole copies",
+        "Partitions by in-sync replicas",
         "All should have three, or one in a cluster of fewer than three zones.",
         "short",
         &[("max by (copies) (evenkeel_cluster_partitions)", "{{copies}}")],
     ),
     panel(
-        "Nodes and missing copies",
-        "Missing copies are made by themselves, if there is a place for them.",
+        "Nodes and missing replicas",
+        "Missing replicas are rebuilt automatically if an eligible node exists.",
         "short",
         &[
             ("max by (life) (evenkeel_cluster_nodes) > 0", "nodes {{life}}"),
-            ("max(evenkeel_cluster_copies_missing)", "copies missing"),
+            ("max(evenkeel_cluster_copies_missing)", "replicas missing"),
         ],
     ),
 ];
@@ -60,7 +60,7 @@ const HEALTH: &[Panel] = &[
 const REQUESTS: &[Panel] = &[
     panel(
         "Requests",
-        "Answers of all routers, by operation.",
+        "Responses of all routers, by operation.",
         "reqps",
         &[(
             "sum by (operation) (rate(evenkeel_router_requests_total[$__rate_interval])) > 0",
@@ -69,7 +69,7 @@ const REQUESTS: &[Panel] = &[
     ),
     panel(
         "Errors",
-        "4xx: refused because of what was asked, or above a quota. 5xx: the cluster could not answer.",
+        "4xx: invalid or throttled requests. 5xx: server errors.",
         "reqps",
         &[(
             "sum by (class) (rate(evenkeel_router_requests_total{class!=\"2xx\"}[$__rate_interval]))",
@@ -77,8 +77,8 @@ const REQUESTS: &[Panel] = &[
         )],
     ),
     panel(
-        "Time for an answer",
-        "Half, 99 and 99.9 of a hundred requests take at most this long.",
+        "Request latency",
+        "p50, p99 and p99.9, measured at the routers.",
         "µs",
         &[
             (
@@ -99,14 +99,14 @@ const REQUESTS: &[Panel] = &[
         ],
     ),
     panel(
-        "What routers miss",
-        "Requests to nodes that failed, and those that were tried once more.",
+        "Router-to-node errors",
+        "Failed and retried requests from routers to nodes.",
         "reqps",
         &[
-            ("sum(rate(evenkeel_router_client_retries_total[$__rate_interval]))", "tried again"),
+            ("sum(rate(evenkeel_router_client_retries_total[$__rate_interval]))", "retried"),
             ("sum(rate(evenkeel_router_client_errors_overloaded_total[$__rate_interval]))", "overloaded"),
             ("sum(rate(evenkeel_router_client_errors_unavailable_total[$__rate_interval]))", "unavailable"),
-            ("sum(rate(evenkeel_router_client_errors_expired_total[$__rate_interval]))", "too late"),
+            ("sum(rate(evenkeel_router_client_errors_expired_total[$__rate_interval]))", "timed out"),
             (
                 "sum(rate(evenkeel_router_client_errors_outcome_unknown_total[$__rate_interval]))",
                 "outcome unknown",
@@ -115,8 +115,8 @@ const REQUESTS: &[Panel] = &[
         ],
     ),
     panel(
-        "Signatures that do not pass",
-        "Wrong ones come from wrong keys or clocks, forbidden ones from users who lack a right.",
+        "Authentication and authorization failures",
+        "Wrong: bad access key or clock skew. Forbidden: missing permission.",
         "reqps",
         &[(
             "sum by (verdict) (rate(evenkeel_router_signatures_total{verdict!=\"verified\"}[$__rate_interval]))",
@@ -124,8 +124,8 @@ const REQUESTS: &[Panel] = &[
         )],
     ),
     panel(
-        "Connections of applications",
-        "Open ones, by router.",
+        "Client connections",
+        "Open connections, by router.",
         "short",
         &[("sum by (instance) (evenkeel_router_connections)", "{{instance}}")],
     ),
@@ -133,8 +133,8 @@ const REQUESTS: &[Panel] = &[
 
 const FELT: &[Panel] = &[
     panel(
-        "Requests for items that fail",
-        "By table, and only by a fault of the cluster. SDKs hide most of them by asking again.",
+        "Item request error rate",
+        "Server errors by table. SDK retries hide most of them.",
         "percentunit",
         &[(
             "sum by (table) (rate(evenkeel_router_table_requests_total{outcome=\"failed\"}[$__rate_interval])) / \
@@ -143,20 +143,20 @@ const FELT: &[Panel] = &[
         )],
     ),
     panel(
-        "What applications notice",
-        "Requests that failed and that no SDK sends again, and those that one has sent again.",
+        "Client-visible failures",
+        "Requests that failed on their last attempt, and requests that an SDK retried.",
         "reqps",
         &[
             ("sum(rate(evenkeel_router_requests_lost_total[$__rate_interval]))", "lost"),
-            ("sum(rate(evenkeel_router_requests_repeated_total[$__rate_interval]))", "sent again"),
+            ("sum(rate(evenkeel_router_requests_repeated_total[$__rate_interval]))", "retried"),
         ],
     ),
 ];
 
 const CANARIES: &[Panel] = &[
     panel(
-        "Requests that canaries lose",
-        "Three attempts failed, at different routers. Applications beside that canary see errors, too.",
+        "Failed canary requests",
+        "Three attempts failed, at different routers. Applications near that canary see errors, too.",
         "reqps",
         &[(
             "sum by (instance) (rate(evenkeel_canary_requests_total{outcome=\"lost\"}[$__rate_interval]))",
@@ -164,8 +164,8 @@ const CANARIES: &[Panel] = &[
         )],
     ),
     panel(
-        "Routers that fail",
-        "Attempts of all canaries at a router that failed. Each is made good at the next router.",
+        "Canary error rate by router",
+        "Share of canary attempts that failed. Each is retried at the next router.",
         "percentunit",
         &[(
             "sum by (router) (rate(evenkeel_canary_attempts_total{outcome=\"failed\"}[$__rate_interval])) / \
@@ -174,8 +174,8 @@ const CANARIES: &[Panel] = &[
         )],
     ),
     panel(
-        "Time for an answer to canaries",
-        "99 of a hundred operations take at most this long, attempts that failed included.",
+        "Canary latency",
+        "p99, including retries.",
         "µs",
         &[(
             "histogram_quantile(0.99, sum by (le, instance) \
@@ -187,8 +187,8 @@ const CANARIES: &[Panel] = &[
 
 const THROUGHPUT: &[Panel] = &[
     panel(
-        "Capacity units in use",
-        "What applications use of tables in a second. The ten busiest ones are shown.",
+        "Consumed capacity units",
+        "Units per second of the ten busiest tables.",
         "short",
         &[
             (
@@ -203,7 +203,7 @@ const THROUGHPUT: &[Panel] = &[
     ),
     panel(
         "Throttled requests",
-        "Refused because the throughput of the table is used up. `evenkeel table hot` names its busiest keys.",
+        "Requests over the table's throughput limit. `evenkeel table hot` lists its hottest keys.",
         "reqps",
         &[(
             "sum by (table) (rate(evenkeel_router_throttled_requests_total[$__rate_interval])) > 0",
@@ -211,8 +211,8 @@ const THROUGHPUT: &[Panel] = &[
         )],
     ),
     panel(
-        "Room on nodes",
-        "2: partitions may use more than their part. 1: what they have saved, too. 0: their part.",
+        "Node headroom",
+        "Partitions may use 0: only their allocated capacity, 1: also burst capacity, 2: also spare capacity.",
         "short",
         &[("min by (node) (evenkeel_room)", "node {{node}}")],
     ),
@@ -220,23 +220,23 @@ const THROUGHPUT: &[Panel] = &[
 
 const DUTIES: &[Panel] = &[
     panel(
-        "Lag of indexes",
+        "Index lag",
         "Usually some milliseconds. Writes to a table are throttled while an index is minutes behind.",
         "s",
         &[("max by (node) (evenkeel_index_lag_seconds)", "node {{node}}")],
     ),
     panel(
-        "Rows for indexes",
-        "Changes that indexes have taken, and items that were read to fill new ones.",
+        "Index writes",
+        "Changes applied to indexes, and items read by backfills.",
         "ops",
         &[
             ("sum(rate(evenkeel_index_changes_sent_total[$__rate_interval]))", "changes"),
-            ("sum(rate(evenkeel_index_filled_items_total[$__rate_interval]))", "for new indexes"),
+            ("sum(rate(evenkeel_index_filled_items_total[$__rate_interval]))", "backfill"),
         ],
     ),
     panel(
         "Expired items",
-        "Deleted because their time had come.",
+        "Items deleted by TTL.",
         "ops",
         &[("sum(rate(evenkeel_expired_items_total[$__rate_interval]))", "items")],
     ),
@@ -245,7 +245,7 @@ const DUTIES: &[Panel] = &[
 const METADATA: &[Panel] = &[
     panel(
         "Look-ups",
-        "Each request for items asks where its key is, whatever routers remember.",
+        "Every item request triggers a route lookup, even on a cache hit.",
         "reqps",
         &[(
             "sum by (instance) (rate(evenkeel_metadata_lookups_total[$__rate_interval])) > 0",
@@ -253,13 +253,13 @@ const METADATA: &[Panel] = &[
         )],
     ),
     panel(
-        "What routers did not remember",
-        "Many in a router that has just started. If it goes on, raise `cached_routes` in its file.",
+        "Route cache misses",
+        "High just after a router starts. If it stays high, raise `cached_routes` in the router's configuration.",
         "reqps",
         &[
             (
                 "sum(rate(evenkeel_router_client_lookup_misses_total[$__rate_interval]))",
-                "waited for a look-up",
+                "waited for a lookup",
             ),
             (
                 "sum(rate(evenkeel_router_client_routes_mended_total[$__rate_interval]))",
@@ -269,7 +269,7 @@ const METADATA: &[Panel] = &[
     ),
     panel(
         "Metadata servers",
-        "Those that know every table and answer. Without any, only tables in use go on.",
+        "Servers with a complete partition map. With none, only cached routes work.",
         "short",
         &[("sum(evenkeel_metadata_whole)", "answer")],
     ),
@@ -277,8 +277,8 @@ const METADATA: &[Panel] = &[
 
 const NODES: &[Panel] = &[
     panel(
-        "Requests for items",
-        "What each node answers. Leaders answer most.",
+        "Item requests",
+        "Requests served per node. Leaders serve most.",
         "reqps",
         &[(
             "sum by (node) (rate(evenkeel_node_requests_total{kind=~\"Get|Put|Update|Delete|Range\"}[$__rate_interval]))",
@@ -286,19 +286,19 @@ const NODES: &[Panel] = &[
         )],
     ),
     panel(
-        "Partitions led",
-        "The cluster evens this out by itself.",
+        "Leaders per node",
+        "The cluster balances leaders automatically.",
         "short",
         &[("sum by (node) (evenkeel_leaders)", "node {{node}}")],
     ),
     panel(
-        "Writes refused",
-        "Applications are told to try again. Memory and log are freed as trees take the data in.",
+        "Rejected writes",
+        "Clients get a retryable error. Flushes free memtable and WAL space.",
         "reqps",
         &[
-            ("sum(rate(evenkeel_refused_table_full_total[$__rate_interval]))", "memory full"),
-            ("sum(rate(evenkeel_refused_log_full_total[$__rate_interval]))", "log full"),
-            ("sum(rate(evenkeel_refused_above_share_total[$__rate_interval]))", "above share"),
+            ("sum(rate(evenkeel_refused_table_full_total[$__rate_interval]))", "memtables full"),
+            ("sum(rate(evenkeel_refused_log_full_total[$__rate_interval]))", "WAL full"),
+            ("sum(rate(evenkeel_refused_above_share_total[$__rate_interval]))", "over fair share"),
             ("sum(rate(evenkeel_refused_busy_total[$__rate_interval]))", "busy"),
             ("sum(rate(evenkeel_refused_disk_full_total[$__rate_interval]))", "disk full"),
         ],
@@ -308,64 +308,64 @@ const NODES: &[Panel] = &[
 const STORAGE: &[Panel] = &[
     panel(
         "Disk space left",
-        "At 0 a node only reads and deletes.",
+        "At 0 a node serves only reads and deletes.",
         "bytes",
         &[("sum by (node) (evenkeel_disk_room_bytes)", "node {{node}}")],
     ),
     panel(
-        "Memory for new data",
-        "Part of the budget in use. Near 100 % writes are refused.",
+        "Memtable usage",
+        "Share of the budget in use. Near 100 % writes are rejected.",
         "percentunit",
         &[("max by (node) (evenkeel_table_bytes / evenkeel_table_bytes_max)", "node {{node}}")],
     ),
     panel(
         "Log",
-        "Part of the budget in use. Near 100 % writes are refused.",
+        "Share of the budget in use. Near 100 % writes are rejected.",
         "percentunit",
         &[("max by (node) (evenkeel_wal_bytes / evenkeel_wal_bytes_max)", "node {{node}}")],
     ),
     panel(
-        "Written to logs",
-        "Each write goes to the logs of three nodes.",
+        "WAL write throughput",
+        "Each write goes to the WAL of three nodes.",
         "Bps",
         &[("sum by (node) (rate(evenkeel_wal_written_bytes_total[$__rate_interval]))", "node {{node}}")],
     ),
     panel(
-        "Pages read from disks",
-        "Reads of data that are not in memory.",
+        "Page cache misses",
+        "Pages read from disk.",
         "ops",
         &[("sum by (node) (rate(evenkeel_page_cache_misses_total[$__rate_interval]))", "node {{node}}")],
     ),
     panel(
         "Damage",
-        "Damaged copies are replaced from the others. If it goes on, replace the disk.",
+        "Corrupt replicas are rebuilt from healthy ones. If this recurs, replace the disk.",
         "short",
         &[
             (
                 "sum by (node) (evenkeel_bad_pages + evenkeel_bad_frames) > 0",
                 "node {{node}}: pages and frames",
             ),
-            ("sum by (node) (evenkeel_damaged_partitions) > 0", "node {{node}}: copies"),
+            ("sum by (node) (evenkeel_damaged_partitions) > 0", "node {{node}}: replicas"),
         ],
     ),
 ];
 
 const ARCHIVE: &[Panel] = &[
     panel(
-        "Not in the archive yet",
-        "Some minutes are usual. While the object store is away this rises, and logs wait on the nodes.",
+        "Archive lag",
+        "A few minutes is normal. It rises while the object store is unavailable, and nodes retain their WAL.",
         "s",
         &[("max by (node) (evenkeel_archive_unsent_seconds)", "node {{node}}")],
     ),
     panel(
-        "Sent to the archive",
-        "About what is written, once for all copies.",
+        "Archive upload throughput",
+        "Roughly the write throughput before replication.",
         "Bps",
         &[("sum by (node) (rate(evenkeel_archive_sent_bytes_total[$__rate_interval]))", "node {{node}}")],
     ),
     panel(
-        "What goes wrong with the archive",
-        "Calls of the store that fail, seconds that are lost, and content that differs.",
+        "Archive errors",
+        "Failed object store requests, gaps, and content mismatches.",
         "short",
         &[
             ("sum(increase(evenkeel_archive_failures_total[$__rate_interval]))", "failures"),
@@ -377,14 +377,14 @@ const ARCHIVE: &[Panel] = &[
 
 const MACHINES: &[Panel] = &[
     panel(
-        "Processors in use",
-        "Threads that were busy all the time.",
+        "CPU usage",
+        "In cores, per process.",
         "short",
         &[("rate(evenkeel_process_cpu_milliseconds_total[$__rate_interval]) / 1000", "{{instance}}")],
     ),
     panel(
         "Memory",
-        "What each process takes.",
+        "Memory used per process.",
         "bytes",
         &[("evenkeel_process_memory_bytes", "{{instance}}")],
     ),
@@ -398,13 +398,13 @@ const MACHINES: &[Panel] = &[
 
 /// The dashboard, from top to bottom.
 pub const ROWS: &[Row] = &[
-    row("Is it well?", HEALTH),
+    row("Health", HEALTH),
     row("Applications", REQUESTS),
-    row("What applications feel", FELT),
+    row("Client-observed availability", FELT),
     row("Canaries", CANARIES),
-    row("Throughput of tables", THROUGHPUT),
-    row("Indexes and expiry", DUTIES),
-    row("Where keys are", METADATA),
+    row("Table throughput", THROUGHPUT),
+    row("Indexes and TTL", DUTIES),
+    row("Routing metadata", METADATA),
     row("Nodes", NODES),
     row("Disks", STORAGE),
     row("Archive", ARCHIVE),

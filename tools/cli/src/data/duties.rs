@@ -14,24 +14,24 @@ use serde_json::{Value, json};
 /// What can be done with the global indexes of a table.
 #[derive(Subcommand, Clone, Debug)]
 pub enum IndexCommand {
-    /// Add a global index. The items that are there go into it in the background.
+    /// Add a global secondary index. Existing items are backfilled in the background.
     Add {
-        /// The table.
+        /// Table name.
         table: String,
-        /// The name of the index and its keys; their types are S unless given.
+        /// Index name and key attributes; the default type is S.
         #[arg(value_name = "NAME=KEY[:S|N|B][,SORT-KEY[:S|N|B]]", value_parser = index)]
         index: GlobalIndex,
-        /// Keep only the keys of the index and of the table in it, and no other attributes.
+        /// Project only the index and table keys.
         #[arg(long)]
         keys_only: bool,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
-    /// Delete a global index. The items stay.
+    /// Delete a global secondary index. The table's items are kept.
     Delete {
-        /// The table.
+        /// Table name.
         table: String,
-        /// The index.
+        /// Index name.
         name: String,
         #[command(flatten)]
         cluster: ClusterArguments,
@@ -84,7 +84,7 @@ async fn update(client: &Client, table: &str, change: DutiesChange) -> Result<Ta
 
 /// Reads the name and the key attributes of an index.
 fn named_keys(text: &str) -> Result<(String, Vec<KeyAttribute>), String> {
-    let (name, keys) = text.split_once('=').ok_or("an index has a name and a key, as in byPort=port")?;
+    let (name, keys) = text.split_once('=').ok_or("expected an index name and a key, as in byPort=port")?;
     Ok((name.to_owned(), keys.split(',').map(key_attribute).collect::<Result<_, _>>()?))
 }
 
@@ -95,7 +95,7 @@ fn named_keys(text: &str) -> Result<(String, Vec<KeyAttribute>), String> {
 pub fn index(text: &str) -> Result<GlobalIndex, String> {
     let (name, mut keys) = named_keys(text)?;
     if keys.len() > 2 {
-        return Err("an index has a partition key and at most one sort key here".to_owned());
+        return Err("expected a partition key and at most one sort key".to_owned());
     }
     let sort = keys.split_off(1);
     Ok(GlobalIndex {
@@ -116,7 +116,7 @@ pub fn local_index(text: &str) -> Result<LocalIndex, String> {
     let (name, mut keys) = named_keys(text)?;
     match (keys.pop(), keys.is_empty()) {
         (Some(sort), true) => Ok(LocalIndex { id: 0, name, sort, projection: Projection::All }),
-        _ => Err("a local index has one key besides that of the table, as in byTons=tons:N".to_owned()),
+        _ => Err("a local index takes only a sort key, as in byTons=tons:N".to_owned()),
     }
 }
 
@@ -131,7 +131,7 @@ pub fn stream_change(text: &str) -> Result<StreamChange, String> {
         None if name == "OFF" => Ok(StreamChange::Off),
         None => {
             let names = StreamView::ALL.map(|view| view.name().to_lowercase().replace('_', "-"));
-            Err(format!("it is none of off, {}", names.join(", ")))
+            Err(format!("expected one of off, {}", names.join(", ")))
         }
     }
 }
@@ -144,10 +144,10 @@ pub fn duties(global: &[GlobalIndex], local: &[LocalIndex]) -> Duties {
 
 fn status(index: &GlobalIndex) -> &'static str {
     match index.status {
-        IndexStatus::Creating => "being made",
-        IndexStatus::Backfilling => "being filled",
+        IndexStatus::Creating => "creating",
+        IndexStatus::Backfilling => "backfilling",
         IndexStatus::Active => "active",
-        IndexStatus::Deleting => "being deleted",
+        IndexStatus::Deleting => "deleting",
     }
 }
 
@@ -178,7 +178,7 @@ pub fn described(duties: &Duties) -> Vec<[String; 2]> {
     });
     let stream = duties.stream.filter(|stream| stream.is_on);
     let stream = stream.map(|stream| ["stream".to_owned(), stream.view.name().to_owned()]);
-    let expiry = duties.expiry.iter().map(|expiry| ["items expire by".to_owned(), expiry.attribute.clone()]);
+    let expiry = duties.expiry.iter().map(|expiry| ["TTL attribute".to_owned(), expiry.attribute.clone()]);
     global.chain(local).chain(stream).chain(expiry).collect()
 }
 
@@ -224,12 +224,12 @@ mod tests {
         assert_eq!(
             lines,
             [
-                "index byPort = port:S, day:N; all attributes; being made",
-                "index byCargo = cargo:S; keys and price; being made",
+                "index byPort = port:S, day:N; all attributes; creating",
+                "index byCargo = cargo:S; keys and price; creating",
                 "local index byTons = tons:N; all attributes",
                 "local index byName = name:S; all attributes",
                 "stream = KEYS_ONLY",
-                "items expire by = until",
+                "TTL attribute = until",
             ]
         );
         assert_eq!(duties.local.iter().map(|index| index.id).collect::<Vec<_>>(), [1, 2]);
@@ -243,7 +243,7 @@ mod tests {
         for text in ["byPort", "byPort=", "byPort=port:X", "byPort=a,b,c"] {
             assert!(index(text).is_err(), "{text}");
         }
-        assert!(local_index("byTons=a,b").unwrap_err().contains("one key"));
+        assert!(local_index("byTons=a,b").unwrap_err().contains("only a sort key"));
         assert_eq!(stream_change("new-image"), Ok(StreamChange::On(StreamView::NewImage)));
         assert_eq!(stream_change("off"), Ok(StreamChange::Off));
         let reason = stream_change("on").unwrap_err();

@@ -44,11 +44,11 @@ pub fn text(partitions: &[PartitionHeat], table: &TableRow) -> String {
             }
         }
     };
-    let head = ["PARTITION", "KEYS FROM", "READ UNITS/S", "WRITE UNITS/S", "REFUSED", "WHAT IS DONE"];
+    let head = ["PARTITION", "KEYS FROM", "READ UNITS/S", "WRITE UNITS/S", "THROTTLED", "ACTION"];
     let mut text = columns(head, &partitions.iter().map(row).collect::<Vec<_>>());
     let keys = keys(partitions);
     if !keys.is_empty() {
-        text += &format!("\n{}", columns(["PARTITION", "TAKES", "KEY"], &keys));
+        text += &format!("\n{}", columns(["PARTITION", "SHARE", "KEY"], &keys));
     }
     match limits(partitions, table) {
         limits if limits.is_empty() => text,
@@ -68,8 +68,8 @@ fn limits(partitions: &[PartitionHeat], table: &TableRow) -> String {
     let line = |(way, used, limit): (&str, Units, Option<u64>)| {
         let (used, limit) = (used.as_f64(), limit?);
         let text = format!(
-            "The table's limit is {limit} {way} units a second, and {used:.1} are used. If requests are throttled, raise \
-             the limit or ask for less.\n"
+            "The table's limit is {limit} {way} units per second, and {used:.1} are used. If requests are \
+             throttled, raise the limit or reduce the load.\n"
         );
         (used >= limit as f64 * REACHED).then_some(text)
     };
@@ -100,13 +100,13 @@ fn percent(permille: u16) -> String {
 
 fn remedy(heat: &Heat) -> String {
     let text = match heat.remedy {
-        Remedy::NotNeeded => "nothing: it takes no more than it may",
-        Remedy::Watched => "nothing yet: it has taken much for a moment only",
-        Remedy::Split => "it is to be split, as soon as that is possible and of use",
+        Remedy::NotNeeded => "none: within its limit",
+        Remedy::Watched => "none yet: hot only briefly",
+        Remedy::Split => "will be split as soon as a split is possible and helps",
         Remedy::OneKey => {
             let part = heat.keys.first().map_or("most".to_owned(), |key| percent(key.permille));
             return format!(
-                "one key takes {part} of it, and a key cannot be split: spread the load over several keys"
+                "one key takes {part} of the load, and a key cannot be split: spread the load over several keys"
             );
         }
         Remedy::Moves => "the load moves through the keys in order, so a split would not help",
@@ -217,9 +217,9 @@ mod tests {
         let text = text(&by_load(found), &table("ship:S", Some("leg:N")));
         let lines: Vec<&str> = text.lines().collect();
         let one_key =
-            "one key takes 82 % of it, and a key cannot be split: spread the load over several keys";
+            "one key takes 82 % of the load, and a key cannot be split: spread the load over several keys";
         assert!(lines[1].starts_with("2          Aurora 2") && lines[1].ends_with(one_key), "{text}");
-        assert!(lines[2].contains(" 12.5 % ") && lines[2].ends_with("for a moment only"), "{text}");
+        assert!(lines[2].contains(" 12.5 % ") && lines[2].ends_with("hot only briefly"), "{text}");
         assert!(lines[3].ends_with("unknown: no answer"), "{text}");
         assert_eq!(lines[6], "2          82 % of it  Evenkeel 7");
         assert_eq!(lines[7], "2          2 % of it   Aurora 9", "20 of 990 are more than all of 10");
@@ -232,12 +232,12 @@ mod tests {
         let mut table = table("ship:S", None);
         assert_eq!(limits(&found, &table), "");
         table.settings.on_demand_max = Rates { read_units: Some(100), write_units: Some(45) };
-        let told = "The table's limit is 45 write units a second, and 40.0 are used. ";
+        let told = "The table's limit is 45 write units per second, and 40.0 are used. ";
         let text = text(&found, &table);
         assert!(text.lines().last().is_some_and(|line| line.starts_with(told)), "{text}");
         table.throughput = Some(Throughput { read_units: 5, write_units: 100 });
         assert!(
-            limits(&found, &table).starts_with("The table's limit is 5 read units a second, and 6.0 are")
+            limits(&found, &table).starts_with("The table's limit is 5 read units per second, and 6.0 are")
         );
     }
 

@@ -97,8 +97,8 @@ pub mod tests {
         let empty = ItemKey { partition: String::new(), sort: None }.encoded(&one);
         assert!(matches!(empty, Err(DataError::KeyLength)));
         let refused = [
-            (key(&one, "a", Some("b")), "table voyages has no sort key; ship is enough"),
-            (key(&two, "5", None), "items of table voyages have the sort key part too"),
+            (key(&one, "a", Some("b")), "table voyages has no sort key; give only the value of ship"),
+            (key(&two, "5", None), "table voyages also has the sort key part"),
             (key(&two, "five", Some("AAE=")), "key attribute id of type N: \"five\" is no number"),
             (key(&two, "5", Some("?")), "key attribute part of type B: binary values are written in base64"),
         ];

@@ -12,7 +12,7 @@ use evenkeel_model::catalogue::TableRow;
 /// Arguments of `evenkeel get`.
 #[derive(Args, Clone, Debug)]
 pub struct GetArguments {
-    /// The table.
+    /// Table name.
     table: String,
     #[command(flatten)]
     key: ItemKey,
@@ -23,9 +23,9 @@ pub struct GetArguments {
 /// Arguments of `evenkeel scan`.
 #[derive(Args, Clone, Debug)]
 pub struct ScanArguments {
-    /// The table.
+    /// Table name.
     table: String,
-    /// Most items to show; all of them unless given.
+    /// Maximum number of items [default: all].
     #[arg(long, value_name = "ITEMS", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
     #[command(flatten)]
@@ -35,17 +35,17 @@ pub struct ScanArguments {
 /// Arguments of `evenkeel query`.
 #[derive(Args, Clone, Debug)]
 pub struct QueryArguments {
-    /// The table.
+    /// Table name.
     table: String,
     /// The value of the partition key; a binary one in base64.
     #[arg(value_name = "PARTITION-KEY", allow_negative_numbers = true)]
     partition: String,
     #[command(flatten)]
     sort: SortArguments,
-    /// Begin with the greatest sort key.
+    /// Use descending sort key order.
     #[arg(long)]
     reverse: bool,
-    /// Most items to show; all of them unless given.
+    /// Maximum number of items [default: all].
     #[arg(long, value_name = "ITEMS", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
     #[command(flatten)]
@@ -55,13 +55,13 @@ pub struct QueryArguments {
 /// Which sort keys are wanted.
 #[derive(Args, Clone, Debug)]
 struct SortArguments {
-    /// The least sort key wanted.
+    /// Lowest sort key, inclusive.
     #[arg(long, value_name = "SORT-KEY", allow_negative_numbers = true)]
     from: Option<String>,
-    /// The greatest sort key wanted.
+    /// Highest sort key, inclusive.
     #[arg(long, value_name = "SORT-KEY", allow_negative_numbers = true)]
     to: Option<String>,
-    /// How the sort keys wanted begin.
+    /// Sort key prefix.
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["from", "to"])]
     begins_with: Option<String>,
 }

@@ -20,25 +20,25 @@ const LOOK_PAUSE: Duration = Duration::from_millis(20);
 /// What can be done with tables.
 #[derive(Subcommand, Clone, Debug)]
 pub enum TableCommand {
-    /// Make a table, and wait until it can be used.
+    /// Create a table and wait until it is active.
     Create(CreateArguments),
     /// List the tables.
     List {
         #[command(flatten)]
         cluster: ClusterArguments,
     },
-    /// Show a table: its keys and settings, and how much it holds.
+    /// Show a table's keys, settings and size.
     Describe {
-        /// The table.
+        /// Table name.
         name: String,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
-    /// Show which partitions and keys of a table take the most throughput, and what the cluster does about it.
+    /// Show a table's hottest partitions and keys, and the action the cluster takes.
     ///
-    /// The figures are of the last ten seconds. Keys are named of the partitions that have the most to do.
+    /// Figures cover the last ten seconds. Keys are listed only for the busiest partitions.
     Hot {
-        /// The table.
+        /// Table name.
         name: String,
         #[command(flatten)]
         cluster: ClusterArguments,
@@ -46,32 +46,33 @@ pub enum TableCommand {
     /// Add and delete global indexes.
     #[command(subcommand)]
     Index(IndexCommand),
-    /// Have items deleted when their time has come, or stop that.
+    /// Enable or disable time to live (TTL).
+    #[command(name = "ttl", alias = "expiry")]
     Expiry {
-        /// The table.
+        /// Table name.
         name: String,
-        /// The attribute that says when: a number of seconds since 1970.
+        /// Attribute that holds the expiry time, in Unix epoch seconds.
         #[arg(required_unless_present = "off")]
         attribute: Option<String>,
-        /// Let all items stay.
+        /// Disable TTL.
         #[arg(long, conflicts_with = "attribute")]
         off: bool,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
-    /// Keep a stream of changes for a day, or stop that.
+    /// Enable or disable the table's stream, which keeps changes for 24 hours.
     Stream {
-        /// The table.
+        /// Table name.
         name: String,
-        /// What its records hold: keys-only, new-image, old-image or new-and-old-images; or off.
-        #[arg(value_name = "WHAT", value_parser = duties::stream_change)]
+        /// Stream view type: keys-only, new-image, old-image or new-and-old-images; or off.
+        #[arg(value_name = "VIEW-TYPE", value_parser = duties::stream_change)]
         stream: StreamChange,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
-    /// Delete a table with all its items, for good.
+    /// Permanently delete a table and all its items.
     Delete {
-        /// The table.
+        /// Table name.
         name: String,
         #[command(flatten)]
         cluster: ClusterArguments,
@@ -81,30 +82,30 @@ pub enum TableCommand {
 /// Arguments of `evenkeel table create`.
 #[derive(Args, Clone, Debug)]
 pub struct CreateArguments {
-    /// 3 to 255 of a-z, A-Z, 0-9, _, . and -
+    /// Table name: 3 to 255 characters from a-z, A-Z, 0-9, _, . and -
     name: String,
-    /// The attribute that says where an item belongs; its type is S unless given.
+    /// Partition key attribute; the default type is S.
     #[arg(long, value_name = "NAME[:S|N|B]", value_parser = key_attribute)]
     partition_key: KeyAttribute,
-    /// The attribute that orders the items with one partition key; its type is S unless given.
+    /// Sort key attribute; the default type is S.
     #[arg(long, value_name = "NAME[:S|N|B]", value_parser = key_attribute)]
     sort_key: Option<KeyAttribute>,
-    /// A global index; may be repeated. Types are S unless given.
+    /// Global secondary index; may be repeated. The default key type is S.
     #[arg(long = "index", value_name = "NAME=KEY[,SORT-KEY]", value_parser = duties::index)]
     indexes: Vec<GlobalIndex>,
-    /// A local index, which orders the items with one partition key by another attribute; may be repeated.
+    /// Local secondary index; may be repeated.
     #[arg(long = "local-index", value_name = "NAME=SORT-KEY", value_parser = duties::local_index, requires = "sort_key")]
     local_indexes: Vec<LocalIndex>,
-    /// Refuse to delete the table, until UpdateTable of the API says otherwise.
+    /// Enable deletion protection; disable it with UpdateTable.
     #[arg(long)]
     protect: bool,
     /// A tag; may be repeated.
     #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = tag)]
     tags: Vec<(String, String)>,
-    /// Read capacity units a second to reserve; without them the table is on demand.
+    /// Provisioned read capacity units [default: on demand].
     #[arg(long, value_name = "UNITS", requires = "write_units")]
     read_units: Option<u64>,
-    /// Write capacity units a second to reserve.
+    /// Provisioned write capacity units.
     #[arg(long, value_name = "UNITS", requires = "read_units")]
     write_units: Option<u64>,
     #[command(flatten)]
@@ -112,7 +113,7 @@ pub struct CreateArguments {
 }
 
 fn tag(text: &str) -> Result<(String, String), &'static str> {
-    let (key, value) = text.split_once('=').ok_or("a tag has a key and a value, as in team=sea")?;
+    let (key, value) = text.split_once('=').ok_or("expected a key and a value, as in team=sea")?;
     Ok((key.to_owned(), value.to_owned()))
 }
 
@@ -228,7 +229,7 @@ fn billing(row: &TableRow) -> String {
     match row.throughput {
         None => "on demand".to_owned(),
         Some(Throughput { read_units, write_units }) => {
-            format!("{read_units} read and {write_units} write units a second")
+            format!("{read_units} read and {write_units} write units per second")
         }
     }
 }
@@ -251,8 +252,8 @@ fn description(row: &TableRow, counts: Option<(u64, u64)>, now_ms: u64) -> Strin
         ("items", counts.map(|(items, _)| items.to_string())),
         ("size", counts.map(|(_, bytes)| size(bytes))),
         ("billing", Some(billing(row))),
-        ("made", Some(format!("{} ago", span(now_ms.saturating_sub(row.created_ms))))),
-        ("protected", row.deletion_protection.then(|| "from being deleted".to_owned())),
+        ("created", Some(format!("{} ago", span(now_ms.saturating_sub(row.created_ms))))),
+        ("protected", row.deletion_protection.then(|| "from deletion".to_owned())),
         ("tags", (!tags.is_empty()).then(|| tags.join(", "))),
     ];
     let present = lines.into_iter().filter_map(|(what, value)| Some([what.to_owned(), value?]));
@@ -305,10 +306,10 @@ mod tests {
         row.throughput = Some(Throughput { read_units: 5, write_units: 6 });
         row.schema.sort = table("a:S", Some("leg:N")).schema.sort;
         let text = description(&row, None, 0);
-        for line in ["sort key       leg:N", "protected      from being deleted", "tags           team=sea"] {
+        for line in ["sort key       leg:N", "protected      from deletion", "tags           team=sea"] {
             assert!(text.lines().any(|found| found == line), "{line} in {text}");
         }
-        assert!(list(&[row.clone()]).ends_with("5 read and 6 write units a second\n"));
+        assert!(list(&[row.clone()]).ends_with("5 read and 6 write units per second\n"));
         let told = as_json(&row, Some((2, 9)));
         assert_eq!(
             (&told["sort_key"]["type"], &told["items"], &told["tags"]["team"]),

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 /// Arguments of `evenkeel put`.
 #[derive(Args, Clone, Debug)]
 pub struct PutArguments {
-    /// The table.
+    /// Table name.
     table: String,
     /// The item in JSON, plain or with DynamoDB's types; `-` reads it from standard input.
     item: String,
@@ -26,7 +26,7 @@ pub struct PutArguments {
 /// Arguments of `evenkeel delete`.
 #[derive(Args, Clone, Debug)]
 pub struct DeleteArguments {
-    /// The table.
+    /// Table name.
     table: String,
     #[command(flatten)]
     key: ItemKey,
@@ -52,7 +52,7 @@ pub fn put(arguments: &PutArguments) -> Result<(), DataError> {
             change.map_err(|reason| DataError::Item { table: table.name.clone(), reason })?;
         let item = encode_item(&item.ok_or(DataError::Deletion)?);
         let old = client.put_encoded(&table, &key, &item, true).await?;
-        print_old(arguments.cluster.output, old.as_ref(), ["a new item", "in place of another item"])
+        print_old(arguments.cluster.output, old.as_ref(), ["created a new item", "replaced an existing item"])
     })
 }
 

@@ -16,10 +16,10 @@ const CANARY_PER_SECOND: u32 = 1;
 /// What is wanted.
 #[derive(Args)]
 pub struct BesideArguments {
-    /// Port of the console on 127.0.0.1; 0 for any free one. Without it there is no console.
+    /// Serve the console on this port of 127.0.0.1; 0 picks a free port [default: no console].
     #[arg(long, value_name = "PORT")]
     console_port: Option<u16>,
-    /// Ask the cluster all the time, as `evenkeel canary` does, and keep how available it was.
+    /// Run a canary that probes the cluster and records its availability.
     #[arg(long)]
     canary: bool,
 }

@@ -110,7 +110,7 @@ impl Machine {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterFault {
     /// It would have two nodes.
-    #[error("{host} has a node already; if node {node} never comes back, say `--add --replaces {node}`")]
+    #[error("{host} already has a node; if node {node} is permanently lost, use `--add --replaces {node}`")]
     TwoNodes {
         /// The machine.
         host: String,
@@ -130,7 +130,7 @@ pub enum ClusterFault {
         host: String,
     },
     /// Several machines would take the place of one, or none.
-    #[error("one machine takes the place of node {node}; add the others by themselves")]
+    #[error("exactly one machine can replace node {node}; add the others separately")]
     Successors {
         /// The lost node.
         node: u32,

@@ -39,10 +39,10 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
         "# The files of cluster {} are in {at}. Keep them safe, and off the machines:",
         cluster.id
     ));
-    list.say("# whoever has ca.key can pass for any node.");
+    list.say("# ca.key can be used to impersonate any node.");
     let zones: HashSet<&str> = cluster.nodes().map(|(machine, _)| machine.zone.as_str()).collect();
     if zones.len() < 3 {
-        list.say("# The nodes are in fewer than three zones, so there is ONE COPY of all data.");
+        list.say("# The nodes are in fewer than three zones, so there is only ONE REPLICA of all data.");
     }
     prepare(&mut list, added, &at);
     let with_node: Vec<&str> =
@@ -75,14 +75,14 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
         start_canaries(&mut list, &with_canary);
     }
     if is_new {
-        list.step("The cluster is formed. Say so in the files of the nodes, here and there");
+        list.step("The cluster is bootstrapped. Turn off `form` in the local and remote node configurations");
         let formed = "sed -i 's/^form = true/form = false/'";
         for host in with_node {
             list.say(&format!("{formed} {at}/{host}/node.toml"));
             list.say(&format!("ssh -n root@{host} \"{formed} {ON_MACHINE}/node.toml\""));
         }
     }
-    list.step("Look at the cluster");
+    list.step("Check the cluster's status");
     list.say(&format!("evenkeel status --cluster {at}/{OPERATOR}"));
     if is_new {
         tell_of_applications(&mut list, cluster, &at);
@@ -94,18 +94,18 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
 pub fn canaries(hosts: &[&str], directory: &Path) -> String {
     let (at, mut list) = (quoted(&directory.display().to_string()), List::default());
     if hosts.is_empty() {
-        list.say("# There is a canary beside each router.");
+        list.say("# Every router has a canary.");
         return list.text;
     }
     list.say("# These machines must run this version: earlier ones have no canaries.");
-    list.step("Bring each machine the file of its canary");
+    list.step("Copy the canary configuration to each machine");
     hosts.iter().for_each(|host| bring(&mut list, &format!("{at}/{host}/canary.toml"), host));
     start_canaries(&mut list, hosts);
     list.text
 }
 
 fn start_canaries(list: &mut List, hosts: &[&str]) {
-    list.step("Start the canaries, which ask the cluster as applications do");
+    list.step("Start the canaries, which probe the cluster");
     hosts.iter().for_each(|host| list.say(&start(host, "canary")));
 }
 
@@ -118,7 +118,7 @@ fn bring(list: &mut List, files: &str, host: &str) {
 
 /// Brings machines their files, and looks whether they will do.
 fn prepare(list: &mut List, added: &[Machine], at: &str) {
-    list.step("Install Evenkeel on these machines, and bring each its files");
+    list.step("Install Evenkeel on these machines and copy their files");
     for machine in added {
         let host = &machine.host;
         let files = match machine.gets_all_files() {
@@ -128,7 +128,7 @@ fn prepare(list: &mut List, added: &[Machine], at: &str) {
         };
         bring(list, &files, host);
     }
-    list.step("See whether each machine will do");
+    list.step("Check that each machine meets the requirements");
     for Machine { host, node, has_router, .. } in added {
         let file = match (node, has_router) {
             (Some(_), _) => "node.toml",
@@ -141,23 +141,23 @@ fn prepare(list: &mut List, added: &[Machine], at: &str) {
 
 /// Routers and clients ask nodes where metadata servers are. A node that has left the cluster need not know.
 fn tell_nodes(list: &mut List, cluster: &Cluster, at: &str) {
-    list.step("Tell the nodes where all metadata servers are, here and there");
+    list.step("List the metadata servers in the local and remote node configurations");
     let servers = cluster.metadata_servers().join(r#"\", \""#);
     let tell = format!(r#"sed -i "/^#*metadata = /d; /^\[cluster\]/a metadata = [\"{servers}\"]""#);
     for (Machine { host, .. }, _) in cluster.nodes() {
         list.say(&format!("{tell} {at}/{host}/node.toml"));
         let there = format!("{tell} {ON_MACHINE}/node.toml && systemctl reload evenkeel-node");
-        list.say(&format!("ssh -n root@{host} '{there}' || echo 'the node of {host} was not told'"));
+        list.say(&format!("ssh -n root@{host} '{there}' || echo 'the node on {host} was not updated'"));
     }
 }
 
 /// All at once, because the nodes of a new cluster wait for each other. The second time, one that does not start ends the
 /// script, and with it the reason is shown.
 fn start_nodes(list: &mut List, hosts: &[&str], data: &str) {
-    list.step(&format!("Start the nodes, with nothing in {data} yet. They wait for each other"));
+    list.step(&format!("Start the nodes; {data} must be empty. They wait for each other"));
     hosts.iter().for_each(|host| list.say(&format!("{} &", start(host, "node"))));
     list.say("wait");
-    list.step("See whether all of them have started");
+    list.step("Check that all nodes have started");
     hosts.iter().for_each(|host| list.say(&format!("ssh -n root@{host} systemctl start evenkeel-node")));
 }
 
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(count("form = false"), 6, "{text}");
         assert_eq!((count("doctor --config /etc/evenkeel/node.toml"), count("doctor")), (3, 4), "{text}");
         assert_eq!(count("user create"), 0, "a user is made by whoever needs one: {text}");
-        assert!(text.contains("https://app:8000") && !text.contains("ONE COPY"), "{text}");
+        assert!(text.contains("https://app:8000") && !text.contains("ONE REPLICA"), "{text}");
     }
 
     #[test]
@@ -210,7 +210,7 @@ mod tests {
         let text = list(&cluster, &cluster.machines[1..2], Path::new("c"), false);
         assert!(text.contains("scp c/db1/* root@db1:") && !text.contains("db0"), "{text}");
         assert!(!text.contains("form =") && !text.contains("evenkeel-router"), "{text}");
-        assert!(list(&cluster, &cluster.machines, Path::new("c"), true).contains("ONE COPY"));
+        assert!(list(&cluster, &cluster.machines, Path::new("c"), true).contains("ONE REPLICA"));
         let back = Machine { has_router: false, ..cluster.machines[2].clone() };
         let text = list(&cluster, &[back], Path::new("c"), false);
         assert!(text.contains("root@app systemctl enable --now evenkeel-router"), "{text}");

@@ -52,7 +52,7 @@ pub async fn missing(client: &Client) -> Option<String> {
         return None;
     }
     let said = cores.into_iter().find_map(|core| core.state.err());
-    Some(said.unwrap_or_else(|| "nobody has asked for an archive yet".to_owned()))
+    Some(said.unwrap_or_else(|| "archiving has not been enabled yet".to_owned()))
 }
 
 /// Has the leader of a partition compare its copy with the archive, and waits until that is over.
@@ -65,7 +65,7 @@ pub async fn compare(
     loop {
         let said = client.compare_reference(partition, followed.number.is_none()).await;
         if let Ok(now) = &said {
-            progress(format!("partition {partition}: {} items are as the archive has them", now.items));
+            progress(format!("partition {partition}: {} items match the archive", now.items));
         }
         if let Some(compared) = followed.hear(said, Instant::now()) {
             return compared;
@@ -91,8 +91,8 @@ pub fn text(found: &[Scrubbed]) -> String {
             }
             (None, count) => {
                 let whose = match copies.differences.is_empty() && count > 1 {
-                    true => format!("{count} equal copies differ"),
-                    false => "the leader's copy differs".to_owned(),
+                    true => format!("{count} identical replicas differ"),
+                    false => "the leader's replica differs".to_owned(),
                 };
                 format!("{whose} from the archive in encoded keys from {}", named(&ranges(compared)))
             }
@@ -100,7 +100,7 @@ pub fn text(found: &[Scrubbed]) -> String {
         text += &format!("partition {} of table {}: {what}\n", partition.partition, table_name(partition));
     }
     if equal > 0 {
-        text += &format!("partitions that hold what the archive gives: {equal}, with {items} items\n");
+        text += &format!("partitions that match the archive: {equal}, with {items} items\n");
     }
     text
 }
@@ -164,9 +164,9 @@ mod tests {
         ];
         assert_eq!(
             text(&found),
-            "partition 2 of table t: 3 equal copies differ from the archive in encoded keys from ab to the end\n\
+            "partition 2 of table t: 3 identical replicas differ from the archive in encoded keys from ab to the end\n\
              partition 3 of table t: not compared with the archive: no archive\n\
-             partitions that hold what the archive gives: 1, with 40 items\n"
+             partitions that match the archive: 1, with 40 items\n"
         );
         assert_eq!(as_json(found[1].reference.as_ref().unwrap())["differences"][0]["lower"], "ab");
     }

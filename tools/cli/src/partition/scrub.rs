@@ -94,9 +94,9 @@ fn progress_bar(partitions: usize) -> ProgressBar {
 
 fn stage(id: PartitionId, now: &ReplicaComparison) -> String {
     match now.merged {
-        (_, 0) => format!("partition {id}: a mark is made"),
-        (merged, all) if merged < all => format!("partition {id}: {merged} of {all} replicas have merged"),
-        _ => format!("partition {id}: looking for what differs"),
+        (_, 0) => format!("partition {id}: starting the consistency check"),
+        (merged, all) if merged < all => format!("partition {id}: {merged} of {all} replicas have flushed"),
+        _ => format!("partition {id}: locating differences"),
     }
 }
 
@@ -107,15 +107,15 @@ fn copies(partition: &PartitionDescription) -> usize {
 
 fn verdict(replicas: usize, compared: &ReplicaComparison) -> String {
     if let Some(failure) = &compared.failure {
-        return format!("not compared to the end: {failure}");
+        return format!("comparison incomplete: {failure}");
     }
     let members = |members: &[u32]| members.iter().map(u32::to_string).collect::<Vec<_>>().join(" and ");
     let left_out = replicas.saturating_sub(compared.merged.1 as usize);
     match (compared.differences.len(), left_out) {
         (0, 0) if replicas == 1 => "there is one replica only".to_owned(),
         (0, 0) => "equal".to_owned(),
-        (0, _) => format!("equal, but for {left_out} away or damaged"),
-        _ => format!("different; member {} copies its content again", members(&compared.copying)),
+        (0, _) => format!("equal, except {left_out} unavailable or corrupt"),
+        _ => format!("different; member {} is being rebuilt", members(&compared.copying)),
     }
 }
 
@@ -149,7 +149,7 @@ fn table(found: &[Scrubbed]) -> String {
         ]
     };
     let rows: Vec<_> = found.iter().map(row).collect();
-    let mut text = columns(["PARTITION", "TABLE", "MARK", "REPLICAS", "CONTENT"], &rows);
+    let mut text = columns(["PARTITION", "TABLE", "SLOT", "REPLICAS", "CONTENT"], &rows);
     for Scrubbed { partition, copies, .. } in found {
         for ReplicaDifference { leader, member, ranges } in &copies.differences {
             let (id, ranges) = (partition.partition, named(ranges));
@@ -225,7 +225,7 @@ pub mod tests {
             failure: None,
         };
         let text = table(&[Scrubbed { partition: partition(7, "t"), copies: compared, reference: None }]);
-        assert!(text.contains("different; member 3 copies its content again"), "{text}");
+        assert!(text.contains("different; member 3 is being rebuilt"), "{text}");
         let expected = "members 1 and 3 differ in encoded keys from ab to the end; the beginning to 01\n";
         assert!(text.ends_with(expected), "{text}");
     }

@@ -10,13 +10,13 @@ pub type Known = Result<PartitionSettings, Error>;
 /// One line of text.
 pub fn as_text(known: &Known) -> String {
     let settings = match known {
-        Err(error) => return format!("settings of the table: unknown, {error}"),
-        Ok(PartitionSettings { version: 0, .. }) => return "settings of the table: none".to_owned(),
+        Err(error) => return format!("table settings: unknown, {error}"),
+        Ok(PartitionSettings { version: 0, .. }) => return "table settings: none".to_owned(),
         Ok(settings) => settings,
     };
     let units = match settings {
         PartitionSettings { throughput: Some(Throughput { read_units, write_units }), .. } => {
-            format!("{read_units} read and {write_units} write units a second")
+            format!("{read_units} read and {write_units} write units per second")
         }
         PartitionSettings { on_demand_max: Rates { read_units, write_units }, .. } => {
             let limit =
@@ -25,7 +25,7 @@ pub fn as_text(known: &Known) -> String {
             format!("on demand{}", limits.into_iter().flatten().collect::<String>())
         }
     };
-    format!("settings of the table: {units} (version {})", settings.version)
+    format!("table settings: {units} (version {})", settings.version)
 }
 
 /// The same with DynamoDB's names of the billing modes.
@@ -63,11 +63,11 @@ mod tests {
             ),
             (
                 PartitionSettings { version: 3, throughput, ..none },
-                "5 read and 6 write units a second (version 3)",
+                "5 read and 6 write units per second (version 3)",
                 "PROVISIONED",
             ),
         ] {
-            assert_eq!(as_text(&Ok(known)), format!("settings of the table: {text}"));
+            assert_eq!(as_text(&Ok(known)), format!("table settings: {text}"));
             let told = as_json(&Ok(known));
             assert_eq!((&told["version"], &told["billing_mode"]), (&json!(known.version), &json!(mode)));
         }

@@ -214,9 +214,9 @@ impl ClusterRestore {
             there.into_iter().map(|table| (table.name.clone(), table)).collect();
         let due = self.tables_due(client, catalogue, &there).await?;
         tell(format_args!(
-            "cluster {}, {}: {} users and {} tables to restore; {} tables are there already",
+            "cluster {}, {}: {} users and {} tables to restore; {} tables already exist",
             archive.cluster,
-            at.as_deref().unwrap_or("as far as its archive goes"),
+            at.as_deref().unwrap_or("up to the end of its archive"),
             users.len(),
             due.len(),
             there.len() - due.iter().filter(|due| due.is_begun).count(),
@@ -279,7 +279,7 @@ impl ClusterRestore {
             } else if lacks_some {
                 let name = &table.name;
                 tell(format_args!(
-                    "table {name} is there, without the stream, expiry or point-in-time recovery that it had"
+                    "table {name} already exists, but without its stream, TTL or point-in-time recovery settings"
                 ));
             }
         }
@@ -341,14 +341,14 @@ impl ClusterRestore {
             }
         }
         if !are_all_keys(&found) {
-            return Err(failed("the archive does not know all its partitions".to_owned()));
+            return Err(failed("some of its partitions are missing from the archive".to_owned()));
         }
         let (new, all) = (found.iter().filter(|(_, source)| source.is_none()).count(), found.len());
         if new > 0 {
             let made = shown_moment(Timestamp(table.created_ms.saturating_mul(NS_PER_MS)));
             tell(format_args!(
-                "table {} was made at {made}; the archive has nothing yet of {new} of its {all} partitions, which \
-                 begin empty",
+                "table {} was created at {made}; {new} of its {all} partitions were not archived yet and \
+                 are restored empty",
                 table.name
             ));
         }
@@ -356,8 +356,8 @@ impl ClusterRestore {
         let older = found.iter().filter(is_older).count();
         if older > 0 && point.is_none() {
             tell(format_args!(
-                "table {}: the archive has nothing yet of {older} of its {all} partitions since they were split, so \
-                 they come as they were then",
+                "table {}: {older} of its {all} partitions were not archived after their split and are \
+                 restored as of the split",
                 table.name
             ));
         }
@@ -521,7 +521,7 @@ async fn restore_user(client: &Client, user: &UserRow) -> Result<(), RestoreErro
     let mut keys =
         known.map(|key| NewAccessKey { id: key.id.clone(), sealed_secret: key.sealed_secret.clone() });
     let Some(first) = keys.next() else {
-        tell(format_args!("user {} had no access key, and is left out", user.name));
+        tell(format_args!("user {} had no access key and is skipped", user.name));
         return Ok(());
     };
     let (rights, pass) = (Some(user.rights.clone()), user.pass);

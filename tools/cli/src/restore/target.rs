@@ -98,7 +98,7 @@ impl Target<'_> {
     pub async fn adopt_backups(&self, only: Option<&str>) -> Result<usize, ObjectError> {
         let Some(cluster) = self.cluster else {
             tell(format_args!(
-                "warning: backups are left out, because the client configuration has no cluster id"
+                "warning: backups are skipped, because the client configuration has no cluster id"
             ));
             return Ok(0);
         };

@@ -9,16 +9,16 @@ use evenkeel_client::{Client, Error, EventKind, EventRow, now_s};
 /// # Errors
 /// Something else goes on, or nobody can be told. One that was interrupted ends here if this one continues it.
 pub async fn begin(client: &Client, text: &str, is_continued: bool) -> Result<EventRow, String> {
-    let told = |error: Error| format!("the cluster cannot be told of the rollout: {error}");
+    let told = |error: Error| format!("cannot record the rollout in the cluster: {error}");
     let now_s = now_s();
     for event in client.planned_now(now_s).await.map_err(told)? {
         match event.kind {
             EventKind::Rollout if is_continued => end(client, &event).await,
             EventKind::Rollout => {
-                let hint = "go on with it by --from HOST, or begin anew with --from and the first machine";
-                return Err(format!("a {} goes on, or was interrupted; {hint}", event.text));
+                let hint = "resume it with --from HOST, or start over with --from and the first machine";
+                return Err(format!("a {} is in progress or was interrupted; {hint}", event.text));
             }
-            _ => return Err(format!("a game day goes on: {}; wait for its end", event.text)),
+            _ => return Err(format!("a game day is in progress: {}; wait until it ends", event.text)),
         }
     }
     let event = EventRow::new(EventKind::Rollout, now_s, None, text);
@@ -30,6 +30,6 @@ pub async fn begin(client: &Client, text: &str, is_continued: bool) -> Result<Ev
 pub async fn end(client: &Client, event: &EventRow) {
     let ended = EventRow::new(event.kind, event.from_s, Some(now_s()), &event.text);
     if let Err(error) = client.tell_event(&ended).await {
-        tell(format_args!("the cluster does not know that the {} has ended: {error}", event.text));
+        tell(format_args!("cannot record the end of the {}: {error}", event.text));
     }
 }

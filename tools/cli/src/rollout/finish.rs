@@ -28,7 +28,7 @@ async fn finish(client: &Client) -> Result<(), RolloutError> {
     match left(&adoptions) {
         Some(left) => Err(RolloutError::Unfinished(left)),
         None => {
-            announce(format_args!("all {} cores write the latest version of the log", adoptions.len()));
+            announce(format_args!("all {} cores write the latest WAL format", adoptions.len()));
             Ok(())
         }
     }
@@ -39,7 +39,7 @@ fn common_program(nodes: &[NodeVersions]) -> Result<(), String> {
     let mut programs = BTreeSet::new();
     for NodeVersions { node, versions } in nodes {
         let versions = versions.as_ref().map_err(|reason| {
-            format!("node {node} does not say which program it runs ({reason}); start it, or remove it")
+            format!("node {node} did not report its version ({reason}); start it, or remove it")
         })?;
         programs.insert(versions.program.as_str());
     }
@@ -47,7 +47,10 @@ fn common_program(nodes: &[NodeVersions]) -> Result<(), String> {
         0 | 1 => Ok(()),
         _ => {
             let programs: Vec<&str> = programs.into_iter().collect();
-            Err(format!("the nodes run different programs: {}; end this rollout first", programs.join(", ")))
+            Err(format!(
+                "the nodes run different versions: {}; complete the rollout first",
+                programs.join(", ")
+            ))
         }
     }
 }
@@ -56,10 +59,10 @@ fn common_program(nodes: &[NodeVersions]) -> Result<(), String> {
 fn left(adoptions: &[Adoption]) -> Option<String> {
     let fault = |adoption: &Adoption| {
         let reason = adoption.result.as_ref().err()?;
-        Some(format!("{} writes the earlier version of its log: {reason}", adoption.core))
+        Some(format!("{} still writes the previous WAL format: {reason}", adoption.core))
     };
     let faults: Vec<String> = adoptions.iter().filter_map(fault).collect();
-    (!faults.is_empty()).then(|| faults.join("\n") + "\nthis command may be repeated")
+    (!faults.is_empty()).then(|| faults.join("\n") + "\nit is safe to run this command again")
 }
 
 #[cfg(test)]
@@ -92,6 +95,6 @@ mod tests {
         };
         assert_eq!(left(&[adoption(0, Ok(()))]), None);
         let said = left(&[adoption(0, Ok(())), adoption(1, Err("the disk is full".to_owned()))]).unwrap();
-        assert!(said.starts_with("shard 1 of node 3 writes the earlier"), "{said}");
+        assert!(said.starts_with("shard 1 of node 3 still writes the previous"), "{said}");
     }
 }

@@ -47,7 +47,7 @@ pub fn of_router(before: Option<Counted>, now: Option<Counted>) -> Result<(), St
     let Some(now) = now else { return Ok(()) };
     let Counted { lost, all } = now.since(before.unwrap_or(Counted { lost: 0.0, all: 0.0 }));
     match lost * REQUESTS_A_LOST_ONE > all {
-        true => Err(format!("applications have lost {lost} of {all} requests there")),
+        true => Err(format!("{lost} of {all} application requests failed there")),
         false => Ok(()),
     }
 }
@@ -58,12 +58,12 @@ pub fn of_router(before: Option<Counted>, now: Option<Counted>) -> Result<(), St
 /// What it would have noticed.
 pub fn of_canary(noticed: &Noticed) -> Result<(), String> {
     let Noticed { asked, lost, wrong, last_fault, .. } = noticed;
-    let why = last_fault.as_ref().map_or(String::new(), |fault| format!("; the last fault: {fault}"));
+    let why = last_fault.as_ref().map_or(String::new(), |fault| format!("; last error: {fault}"));
     match (asked, wrong, lost) {
-        (0, ..) => Err(format!("the canary of this rollout has asked nothing{why}")),
+        (0, ..) => Err(format!("the rollout's canary sent no requests{why}")),
         (_, 0, 0) => Ok(()),
-        (_, 0, _) => Err(format!("an application would have lost {lost} of {asked} requests{why}")),
-        _ => Err(format!("{wrong} answers to the canary of this rollout were wrong{why}")),
+        (_, 0, _) => Err(format!("{lost} of {asked} canary requests failed after retries{why}")),
+        _ => Err(format!("the rollout's canary got {wrong} incorrect responses{why}")),
     }
 }
 
@@ -77,7 +77,7 @@ pub fn of_ready_router(noticed: &Noticed, addresses: &[IpAddr]) -> Result<(), St
         0..=FAILED_MAX => Ok(()),
         failed => {
             let why = noticed.last_fault.as_ref().map_or(String::new(), |fault| format!(": {fault}"));
-            Err(format!("its router is ready, and has failed {failed} times{why}"))
+            Err(format!("its router reports ready but failed {failed} times{why}"))
         }
     }
 }
@@ -99,8 +99,8 @@ pub fn of_cluster(state: &ClusterState) -> Result<(), String> {
     let enough = usize::from(state.copies_wanted).min(state.partitions.len() - 1);
     match state.partitions[..enough].iter().sum::<u64>() {
         0 if state.stand_ins == 0 => Ok(()),
-        0 => Err(format!("{} partitions have a log replica in place of a copy", state.stand_ins)),
-        missing => Err(format!("{missing} partitions lack copies")),
+        0 => Err(format!("{} partitions have a log replica in place of a full replica", state.stand_ins)),
+        missing => Err(format!("{missing} partitions are under-replicated")),
     }
 }
 
@@ -157,10 +157,10 @@ mod tests {
         for (noticed, said) in [
             (
                 Noticed { lost: 2, last_fault: fault.clone(), ..good.clone() },
-                "lost 2 of 100 requests; the last",
+                "2 of 100 canary requests failed after retries; last",
             ),
-            (Noticed { wrong: 1, lost: 2, ..good.clone() }, "1 answers"),
-            (Noticed::default(), "has asked nothing"),
+            (Noticed { wrong: 1, lost: 2, ..good.clone() }, "1 incorrect responses"),
+            (Noticed::default(), "sent no requests"),
         ] {
             let error = of_canary(&noticed).unwrap_err();
             assert!(error.contains(said), "{error}");
@@ -185,7 +185,7 @@ mod tests {
         ill.nodes[2].life = NodeLife::Suspect;
         assert_eq!(of_cluster(&ill), Err("node 3 is suspect".to_owned()));
         let ill = ClusterState { partitions: [0, 1, 2, 4], ..whole.clone() };
-        assert_eq!(of_cluster(&ill), Err("3 partitions lack copies".to_owned()));
+        assert_eq!(of_cluster(&ill), Err("3 partitions are under-replicated".to_owned()));
         assert!(of_cluster(&ClusterState { stand_ins: 1, ..whole }).is_err());
     }
 }

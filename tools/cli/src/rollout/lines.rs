@@ -33,7 +33,7 @@ pub fn of_all(fleet: &Fleet, mut steps: Steps, packages: &Packages) -> Result<St
                     lines += &of_one(fleet, machine, packages, package)?;
                 }
             }
-            Step::Watch(lasts) => lines += &format!("# the cluster is watched for {lasts:?}\n"),
+            Step::Watch(lasts) => lines += &format!("# monitor the cluster for {lasts:?}\n"),
             _ => return Ok(lines),
         }
     }

@@ -87,7 +87,7 @@ impl Steps {
             (Seen::Ill(reason), None) => self.turn_back(&reason),
             (Seen::Ill(again), Some(first)) => {
                 let left = self.under_way.iter().cloned().chain(self.machines_ahead()).collect();
-                return Step::Stuck(format!("{first}\nand on the way back: {again}"), left);
+                return Step::Stuck(format!("{first}\nand during the rollback: {again}"), left);
             }
             (Seen::Interrupted, None) => {
                 if let Some(next) = self.machines_ahead().next() {
@@ -201,7 +201,10 @@ mod tests {
     #[test]
     fn a_failure_on_the_way_back_ends_it_and_names_what_is_left() {
         let all = all(steps(None, 1).unwrap(), &[(4, ill("one")), (6, ill("two"))]);
-        assert_eq!(all[5..], ["former db2", "former db4", "stuck: one\nand on the way back: two: db4 db1"]);
+        assert_eq!(
+            all[5..],
+            ["former db2", "former db4", "stuck: one\nand during the rollback: two: db4 db1"]
+        );
     }
 
     #[test]

@@ -29,8 +29,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The cluster is whole if so many looks in a row say so: nodes report once a second.
 const WHOLE_LOOKS: u32 = 3;
 /// Why a small cluster has no rollouts.
-const ONE_COPY: &str = "everything has one copy, so applications feel each restart; add nodes in other zones, or install \
-                        the package by hand";
+const ONE_COPY: &str = "partitions have only one replica, so each restart causes downtime; add nodes in other zones, or \
+     install the package by hand";
 
 /// What a rollout works with, and what it remembers.
 pub struct Work {
@@ -86,7 +86,7 @@ impl Work {
             let seen = seen(done, &self.interrupted);
             let step = steps.next(seen.clone());
             if let (Seen::Ill(reason), Step::Replace(..)) = (&seen, &step) {
-                announce(format_args!("{reason}\nthe machines of this rollout go back"));
+                announce(format_args!("{reason}\nrolling back the upgraded machines"));
             }
             done = match step {
                 Step::Replace(machines, Package::Next) => self.bring(machines).await,
@@ -94,7 +94,8 @@ impl Work {
                 Step::Watch(lasts) => self.watch(lasts).await,
                 Step::Done => {
                     announce(
-                        "all machines run the next version; `evenkeel rollout --finish` ends the way back",
+                        "all machines run the new version; `evenkeel rollout --finish` finalizes the \
+                         upgrade and rules out a rollback",
                     );
                     return Ok(());
                 }
@@ -126,12 +127,14 @@ impl Work {
         self.on_all(self.fleet.machines(), Deed::Ready, None, LOOKED_WITHIN).await?;
         until(CANARY_WITHIN, async || self.canary.health())
             .await
-            .map_err(|reason| format!("the canary of this rollout gets no answers: {reason}"))?;
+            .map_err(|reason| format!("the rollout's canary gets no responses: {reason}"))?;
         sleep(WATCHED_BEFORE).await;
         judge::of_canary(&self.canary.noticed(WATCHED_BEFORE))?;
         self.counted = self.count().await?;
         if self.counted.values().any(Option::is_none) {
-            announce("routers of this version do not count lost requests, so the canary judges alone");
+            announce(
+                "routers of this version do not count client-visible failures; relying on the canary alone",
+            );
         }
         Ok(())
     }
@@ -149,7 +152,7 @@ impl Work {
             done = restarted => done?,
             reason = self.felt() => return Err(reason),
         }
-        announce(format_args!("    whole again after {} s", self.since.elapsed().as_secs()));
+        announce(format_args!("    healthy again after {} s", self.since.elapsed().as_secs()));
         Ok(())
     }
 
@@ -162,7 +165,7 @@ impl Work {
             if let Ok(health) = self.health().await {
                 judge::of_catching_up(&health.problems)?;
             }
-            announce(format_args!("    {reason}; going on all the same"));
+            announce(format_args!("    {reason}; continuing anyway"));
         }
         Ok(())
     }
@@ -252,7 +255,7 @@ impl Work {
         }
         self.counted = counted;
         announce(format_args!(
-            "    watched for {} s: {} requests, {} attempts, none lost",
+            "    monitored for {} s: {} requests, {} attempts, no request failed",
             began.elapsed().as_secs(),
             recent.asked,
             recent.attempts

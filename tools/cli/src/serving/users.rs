@@ -40,7 +40,7 @@ pub async fn follow(file: PathBuf, cluster: Cluster, users: Followed) {
                 return;
             }
             // Whatever is wrong with its files, the server says so itself.
-            Err(error) => tracing::debug!("the users of the cluster are not known yet: {error}"),
+            Err(error) => tracing::debug!("users are not loaded yet: {error}"),
         }
         tokio::time::sleep(PAUSE).await;
     }

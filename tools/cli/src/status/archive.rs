@@ -14,7 +14,7 @@ pub fn text(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> Strin
         return String::new();
     }
     let unsent_bytes = kept.iter().map(|(_, state)| state.unsent_bytes).sum();
-    let mut lines = vec![format!("an archive is kept, with {} of log still to send", size(unsent_bytes))];
+    let mut lines = vec![format!("archiving is on, with {} of WAL left to upload", size(unsent_bytes))];
     lines.extend(failing(&kept, now_ms));
     lines.extend(silent(cores, cluster));
     let gaps: u64 = kept.iter().map(|(_, state)| state.gaps).sum();
@@ -48,7 +48,7 @@ fn failing(kept: &[(Place, &ArchiveState)], now_ms: u64) -> Vec<String> {
         let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
         match now_ms.saturating_sub(sent_ms) {
             0..1000 => format!("  requests to the store fail on node {}: {reason}", nodes.join(", ")),
-            lag_ms => format!("  it lacks the last {} of node {}: {reason}", span(lag_ms), nodes.join(", ")),
+            lag_ms => format!("  the archive is {} behind node {}: {reason}", span(lag_ms), nodes.join(", ")),
         }
     };
     reasons.into_iter().map(line).collect()
@@ -104,7 +104,7 @@ mod tests {
         let kept =
             ArchiveState { is_on: true, sent_ms: 999_000, unsent_bytes: 1 << 20, ..Default::default() };
         let said = |cores: &[CoreArchive]| text(cores, &cluster, 1_000_000);
-        let whole = "an archive is kept, with 1.0 MiB of log still to send\n";
+        let whole = "archiving is on, with 1.0 MiB of WAL left to upload\n";
         assert_eq!(said(&[core(1, Ok(kept.clone()))]), whole);
         assert_eq!(said(&[core(1, Err("no section [archive]")), core(2, Ok(ArchiveState::default()))]), "");
         let failing = ArchiveState {
@@ -117,7 +117,7 @@ mod tests {
         let unknown_lag = said(&[core(1, Ok(ArchiveState { sent_ms: 0, ..failing.clone() }))]);
         assert!(unknown_lag.contains("requests to the store fail on node 1: access denied"), "{unknown_lag}");
         let cores = [core(1, Ok(failing)), core(2, Err("no section [archive]")), core(3, Err("no answer"))];
-        let expected = "  it lacks the last 10 min of node 1: access denied\n  node 2: no section [archive]\n  \
+        let expected = "  the archive is 10 min behind node 1: access denied\n  node 2: no section [archive]\n  \
              gaps in the archive since the nodes started: 2; their logs name the partitions\n  \
              partitions that differed from the archive since the nodes started: 1; their logs name them\n";
         assert_eq!(said(&cores), whole.to_owned() + expected);
