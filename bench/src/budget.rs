@@ -39,19 +39,19 @@ const GETS_TO_ECHO_MAX: f64 = 1.5;
 /// Arguments of `evenkeel bench budget`.
 #[derive(Args, Clone, Debug)]
 pub struct BudgetArguments {
-    /// How many operations begin each second, at each depth.
+    /// Operations per second at each layer.
     #[arg(long, value_name = "RATE", default_value_t = 1000.0)]
     rate: f64,
-    /// How long each depth is measured.
+    /// Measurement duration per layer.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = span::parse)]
     duration: Duration,
-    /// Ask this instead of a cluster that is started for it. It may be given several times, the deepest first.
+    /// Use this target instead of starting a cluster; may be repeated, lowest layer first.
     #[arg(long, value_name = "URL")]
     target: Vec<Address>,
     #[command(flatten)]
     access: AccessArguments,
-    /// Directory under which a temporary one is made; it must be on a file system with direct IO
-    /// [default: the system's temporary directory, or the current one if that is in memory].
+    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
+    /// directory, or the current one if that is in memory].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
 }
@@ -67,7 +67,7 @@ pub fn run(arguments: &BudgetArguments) -> Result<(), BenchError> {
     }
     let directory = temporary_directory(arguments.data.as_deref())?;
     println!(
-        "measuring in {}, {} operations a second at each depth",
+        "measuring in {}, {} operations per second at each layer",
         directory.path().display(),
         arguments.rate
     );
@@ -94,9 +94,9 @@ pub fn run(arguments: &BudgetArguments) -> Result<(), BenchError> {
         }
     };
     print!("\n{puts}\n{gets}\n");
-    println!("double echo: what a get asks if its core serves no metadata: for the item, and where it is");
-    println!("own p99: what a depth adds to the p99 of those that it stands on");
-    println!("client, servers: processor time for an operation");
+    println!("double echo: the two requests of a get whose core serves no metadata: item and route lookup");
+    println!("own p99: what a layer adds to the p99 of the layers below it");
+    println!("client, servers: CPU time per operation");
     aims(&puts, &gets).iter().for_each(|aim| println!("{aim}"));
     Ok(())
 }
@@ -185,7 +185,7 @@ fn aims(puts: &Budget, gets: &Budget) -> Vec<Aim> {
     if let Some(put) = puts.goals.first()
         && let Some((client, servers)) = put.client_us.zip(put.servers_us)
     {
-        let name = format!("{}, put: processor time / that of the servers, at most", put.name);
+        let name = format!("{}, put: CPU time / that of the servers, at most", put.name);
         aims.push(Aim::at_most(name, client / servers, CLIENT_TO_SERVERS_MAX));
     }
     let Some(get) = gets.goals.first() else { return aims };
@@ -193,7 +193,7 @@ fn aims(puts: &Budget, gets: &Budget) -> Vec<Aim> {
         let name = format!("{}, get: p99.9 / that of the {echo}, at most", get.name);
         aims.push(Aim::at_most(name, get.p999_us / core.p999_us, GETS_TO_ECHO_MAX));
         if let Some((client, echoing)) = get.client_us.zip(core.client_us) {
-            let name = format!("{}, get: processor time / that of the {echo}'s client, at most", get.name);
+            let name = format!("{}, get: CPU time / that of the {echo}'s client, at most", get.name);
             aims.push(Aim::at_most(name, client / echoing, 1.0));
         }
     }

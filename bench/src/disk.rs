@@ -27,14 +27,14 @@ const PUTS_PER_LARGE_FRAME: f64 = 60.0;
 /// Arguments of `evenkeel bench disk`.
 #[derive(Args, Clone, Debug)]
 pub struct DiskArguments {
-    /// Directory under which a temporary one is made; it must be on a file system with direct IO
-    /// [default: the system's temporary directory, or the current one if that is in memory].
+    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
+    /// directory, or the current one if that is in memory].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// How long each kind of access is measured.
+    /// Measurement duration per access pattern.
     #[arg(long, value_name = "SECONDS", default_value_t = 3.0)]
     seconds: f64,
-    /// Write all figures as JSON, too.
+    /// Also write the results as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
 }
@@ -150,14 +150,14 @@ impl fmt::Display for Report {
         let (put_us, frames) = (self.small_append.p50_us, self.large_append.per_second.unwrap_or_default());
         writeln!(
             f,
-            "\nA put takes at least {} us here: it must be on the disk first. One after the other, at most {:.0} puts \
-             a second are possible.",
+            "\nA put takes at least {} us here: it must be on the disk first. Sequentially, at most {:.0} \
+             puts per second are possible.",
             figure(put_us),
             1e6 / put_us
         )?;
         writeln!(
             f,
-            "Puts that come together share a write, so all writers together can make up to {:.0} of 1 KiB a second.",
+            "Concurrent puts share a write (group commit), which allows up to {:.0} puts of 1 KiB per second.",
             frames * PUTS_PER_LARGE_FRAME
         )?;
         writeln!(f, "A get whose page is not in memory takes at least {} us.", figure(self.read.p50_us))
@@ -178,7 +178,7 @@ mod tests {
         report.small_append.p50_us = 250.0;
         report.large_append.per_second = Some(1_000.0);
         let text = report.to_string();
-        for said in ["at least 250 us", "at most 4000 puts", "up to 60000 of 1 KiB"] {
+        for said in ["at least 250 us", "at most 4000 puts", "up to 60000 puts of 1 KiB"] {
             assert!(text.contains(said), "{text}");
         }
         assert_eq!(text.lines().count(), 1 + 6 + 1 + 3);

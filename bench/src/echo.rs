@@ -240,7 +240,7 @@ impl Asker {
 
     fn answered(&mut self, bytes: Bytes) -> Result<(), String> {
         let frame = frame::open(bytes).map_err(|error| error.to_string())?;
-        let (id, began) = self.sent.pop_front().ok_or("an answer to nothing")?;
+        let (id, began) = self.sent.pop_front().ok_or("response without a request")?;
         if frame.header.request_id == id && frame.body.len() == self.answer_bytes {
             self.tally.success(began);
         } else {

@@ -129,7 +129,7 @@ impl Plan {
             None => ENGINES.map(str::to_owned).to_vec(),
         };
         if let Some(other) = engines.iter().find(|engine| !ENGINES.contains(&engine.as_str())) {
-            let reason = format!("there is no engine {other}; there are {}", ENGINES.join(", "));
+            let reason = format!("unknown engine {other}; available: {}", ENGINES.join(", "));
             return Err(BenchError::Argument { flag: "--engines", reason });
         }
         let (memory_mib, seconds, rounds, overwrite_seconds) = match quick {
@@ -212,7 +212,7 @@ fn draw(file: &Path, report: &Report, children: &[Child], measured: &[Measured])
         .collect();
     let title = "uniform overwrites, 32 writers, each durable";
     let timeline =
-        Timeline { title, unit: "puts a second", scale: Scale::Linear, series: &series, marks: &[] };
+        Timeline { title, unit: "puts per second", scale: Scale::Linear, series: &series, marks: &[] };
     plot::bars(file, &report.title(), &report.bars(), Some(&timeline))
 }
 

@@ -61,7 +61,7 @@ pub enum BenchError {
         reason: String,
     },
     /// Engines were asked for that have no program.
-    #[error("NOT RUN: {}: {}, or leave them out by --engines", engines.join(", "), BenchError::build(file, PEERS_MANIFEST))]
+    #[error("NOT RUN: {}: {}, or exclude them with --engines", engines.join(", "), BenchError::build(file, PEERS_MANIFEST))]
     PeersMissing {
         /// Which.
         engines: Vec<String>,
@@ -80,7 +80,7 @@ impl BenchError {
     /// What to do if a program of a package outside the workspace is missing.
     pub(crate) fn build(file: &Path, manifest: &str) -> String {
         let file = file.display();
-        format!("{file} is not there; build it by `cargo build --release --manifest-path {manifest}`")
+        format!("{file} not found; build it with `cargo build --release --manifest-path {manifest}`")
     }
 
     /// A function that names the phase in which something went wrong.

@@ -127,18 +127,12 @@ fn draw(file: &Path, signal: Signal, successes: &[Success], gap: Gap) -> Result<
         until_seconds: (gap.from + gap.lasted).as_secs_f64(),
         label: format!("no write succeeded for {:.0} ms", gap.lasted.as_secs_f64() * 1000.0),
     }];
-    let title = "writes to one partition of three copies, counted every 100 ms";
+    let title = "writes to one partition with three replicas, counted every 100 ms";
     let panels = [
-        Timeline { title, unit: "writes a second", scale: Scale::Linear, series: &rates, marks: &marks },
-        Timeline {
-            title: "the slowest of them",
-            unit: "ms",
-            scale: Scale::Linear,
-            series: &slowest,
-            marks: &[],
-        },
+        Timeline { title, unit: "writes per second", scale: Scale::Linear, series: &rates, marks: &marks },
+        Timeline { title: "maximum latency", unit: "ms", scale: Scale::Linear, series: &slowest, marks: &[] },
     ];
     plot::timelines(file, &panels, &spans)?;
-    println!("the picture: {}", file.display());
+    println!("plot: {}", file.display());
     Ok(())
 }

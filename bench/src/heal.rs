@@ -180,7 +180,7 @@ fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
     // Two copies are enough for a put, so third ones may have fallen behind. While they catch up, the cluster can do less.
     let mut filled = watched(Instant::now())?;
     let whole = runtime.block_on(filled.until_whole())?;
-    println!("all copies are up to date {:.0} s later", whole.as_secs_f64());
+    println!("all replicas are in sync {:.0} s later", whole.as_secs_f64());
     // Looks go on meanwhile, as they will later: what they take of the machine is not there for clients.
     let per_second = match plan.per_second {
         Some(per_second) => per_second,
@@ -191,7 +191,7 @@ fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
         }
     };
     drop(filled);
-    println!("{per_second:.0} operations a second from now on");
+    println!("{per_second:.0} operations per second from now on");
     let began = Instant::now();
     let recording = Rc::new(RefCell::new(Recording::new(began, Traffic::KINDS, TURN)));
     let run = watched(began)?;
@@ -261,7 +261,7 @@ impl Run<'_> {
             let Groups { all, with_three_copies, .. } =
                 self.looks.taken.last().map(|look| look.groups).unwrap_or_default();
             let reason = format!(
-                "only {with_three_copies} of {all} partitions have three copies up to date after {patience:?}"
+                "only {with_three_copies} of {all} partitions have three in-sync replicas after {patience:?}"
             );
             return Err(BenchError::Phase { phase: PHASE, reason });
         };

@@ -150,7 +150,7 @@ pub async fn read_answer(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Re
         match buffer.len() {
             there if there < bytes => buffer.reserve(bytes - there),
             there if there == bytes => return Ok(answer),
-            _ => return Err(malformed("more than one answer to one request")),
+            _ => return Err(malformed("more than one response to a request")),
         }
     }
 }
@@ -173,7 +173,7 @@ fn parse(bytes: &[u8]) -> io::Result<Option<(Answer, usize)>> {
         let text = std::str::from_utf8(value).ok()?;
         name.eq_ignore_ascii_case(b"content-length:").then(|| text.trim().parse::<usize>().ok())?
     });
-    let length = length.ok_or_else(|| malformed("an answer without its length"))?;
+    let length = length.ok_or_else(|| malformed("response without Content-Length"))?;
     let body_at = head + HEAD_END.len();
     Ok(Some((Answer { is_ok: bytes.starts_with(STATUS_OK), body_at }, body_at + length)))
 }

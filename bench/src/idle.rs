@@ -80,7 +80,7 @@ fn measure(cluster: &LocalCluster, arguments: &IdleArguments) -> Result<(u32, Wa
         let count = arguments.groups.div_ceil(each);
         let began = Instant::now();
         tables::make(&client, TABLES, 1..count + 1).await?;
-        println!("{} groups made in {:.1} s", count * each, began.elapsed().as_secs_f64());
+        println!("{} groups created in {:.1} s", count * each, began.elapsed().as_secs_f64());
         client.close().await;
         Ok((count * each, before, watch(&pids, arguments.seconds).await?))
     }))
@@ -122,7 +122,7 @@ fn read(path: &Path) -> Result<String, BenchError> {
 }
 
 fn unknown() -> BenchError {
-    BenchError::Phase { phase: PHASE, reason: "this kernel's counters are of another form".to_owned() }
+    BenchError::Phase { phase: PHASE, reason: "unsupported format of kernel counters".to_owned() }
 }
 
 /// Memory of a process without pages of files, from its `status`.
@@ -147,7 +147,7 @@ fn loopback_bytes(dev: &str) -> Option<f64> {
 
 fn print(groups: u32, before: Watched, after: Watched) {
     println!("{:<34} {:>12} {:>12} {:>12} {:>12}", "", "% of a core", "memory MiB", "messages/s", "KiB/s");
-    for (name, seen) in [("a node, next to no groups", before), ("a node, with the groups", after)] {
+    for (name, seen) in [("per node, baseline", before), ("per node, with groups", after)] {
         let (percent, nodes) = (100.0 * seen.processor_s, f64::from(NODES));
         let (messages, kib) = (seen.datagrams / nodes, seen.bytes / nodes / 1024.0);
         println!("{name:<34} {percent:>12.2} {:>12.1} {messages:>12.1} {kib:>12.1}", seen.memory_mib);
@@ -161,7 +161,7 @@ fn print(groups: u32, before: Watched, after: Watched) {
     for aim in [cost("% of a core", percent, CORE_PERCENT_MAX), cost("MiB", mib, MEMORY_MIB_MAX)] {
         println!("{aim}");
     }
-    println!("a group: {:.0} bytes of memory", 1024.0 * 1024.0 * mib / f64::from(groups));
+    println!("per group: {:.0} bytes of memory", 1024.0 * 1024.0 * mib / f64::from(groups));
 }
 
 #[cfg(test)]

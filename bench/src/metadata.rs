@@ -33,20 +33,20 @@ const LOOK_PAUSE: Duration = Duration::from_millis(2);
 /// Arguments of `evenkeel bench metadata`.
 #[derive(Args, Clone, Debug)]
 pub struct MetadataArguments {
-    /// Directory under which a temporary one is made; it must be on a file system with direct IO
-    /// [default: the system's temporary directory, or the current one if that is in memory].
+    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
+    /// directory, or the current one if that is in memory].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Write all figures as JSON, too.
+    /// Also write the results as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Draw look-ups and latencies over time as an SVG file, too.
+    /// Also plot lookups and latency over time as SVG.
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
     /// A small run of about a minute: fewer partitions, and no split.
     #[arg(long)]
     quick: bool,
-    /// An `evenkeel` from before, beside which the throughput of GetItem over HTTP is measured, too.
+    /// Baseline `evenkeel` binary to compare HTTP GetItem throughput with.
     #[arg(long, value_name = "PROGRAM")]
     against: Option<PathBuf>,
 }
@@ -72,7 +72,7 @@ pub fn run(arguments: &MetadataArguments) -> Result<(), BenchError> {
     }
     if let Some(file) = &arguments.plot {
         report.draw(file)?;
-        println!("the picture: {}", file.display());
+        println!("plot: {}", file.display());
     }
     match report.failures() {
         faults if faults.is_empty() => Ok(()),

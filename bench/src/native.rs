@@ -222,7 +222,7 @@ impl Slot for NativeSlot {
                     Ok(Some(_)) if self.operation == Access::GetAny => Outcome::Right,
                     Ok(Some(got)) => match self.versions.current(number) {
                         Some(version) if !items::is_same(self.item.fill(number, version), &got) => {
-                            Outcome::Wrong(format!("get: item {number} is not its version {version}"))
+                            Outcome::Wrong(format!("get: item {number} does not have version {version}"))
                         }
                         _ => Outcome::Right,
                     },

@@ -18,19 +18,19 @@ use std::path::PathBuf;
 /// Arguments that say what becomes of the results.
 #[derive(Args, Clone, Debug, Default)]
 pub struct OutputArguments {
-    /// Write all figures as JSON, too. `evenkeel bench compare` reads it.
+    /// Also write the results as JSON, for `evenkeel bench compare`.
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
-    /// Write a page with tables and pictures, too.
+    /// Also write an HTML report with tables and charts.
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
-    /// Draw the latencies by percentile, too, as a picture (SVG) that a document can show.
+    /// Also plot latency by percentile as SVG.
     #[arg(long, value_name = "FILE")]
     pub plot: Option<PathBuf>,
-    /// Write all latencies as a log of HdrHistogram, too, a line for each second and operation.
+    /// Also write an HdrHistogram log, with one line per second and operation.
     #[arg(long, value_name = "FILE")]
     pub hdr: Option<PathBuf>,
-    /// Print a line a second, and later a line a minute, also on a terminal.
+    /// Print plain progress lines, even on a terminal: one per second, later one per minute.
     #[arg(long)]
     pub plain: bool,
 }

@@ -245,7 +245,7 @@ fn check(measured: &[Vec<Measured>], is_quiet: bool) -> Result<(), BenchError> {
         return Err(BenchError::Check { faults });
     }
     if !is_quiet {
-        println!("check: {} phases, {operations} operations, all answered rightly", PHASES.len());
+        println!("check: {} phases, {operations} operations, all correct", PHASES.len());
     }
     Ok(())
 }

@@ -411,7 +411,7 @@ pub(crate) async fn until_whole(client: &Client) -> Result<PartitionDescription,
                 .ok_or(BenchError::Phase { phase: PHASE, reason: "the table is gone".to_owned() });
         }
         if began.elapsed() > WHOLE_WITHIN {
-            let reason = format!("not all copies are up to date after {WHOLE_WITHIN:?}");
+            let reason = format!("not all replicas are in sync after {WHOLE_WITHIN:?}");
             return Err(BenchError::Phase { phase: PHASE, reason });
         }
         tokio::time::sleep(LOOK_PAUSE).await;
@@ -444,7 +444,8 @@ fn print(Figures { measured, others, gaps }: &Figures) {
 }
 
 fn print_gaps(gaps: &Gaps) {
-    let kinds = [("SIGKILL", &gaps.kill, KILL_GAP_MS_MAX), ("an orderly stop", &gaps.stop, STOP_GAP_MS_MAX)];
+    let kinds =
+        [("SIGKILL", &gaps.kill, KILL_GAP_MS_MAX), ("a graceful shutdown", &gaps.stop, STOP_GAP_MS_MAX)];
     for (name, gaps, bound) in kinds {
         let Some(median) = median(gaps.clone()) else {
             println!("gap after {name} of a leader: NOT RUN, no failovers were asked for");

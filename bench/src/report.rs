@@ -189,7 +189,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} processors, log made durable by {}, medians of {} rounds of {} s a phase",
+            "{} CPUs, log made durable by {}, medians of {} rounds of {} s per phase",
             self.processors, self.sync_strategy, self.rounds, self.seconds
         )?;
         writeln!(
@@ -213,7 +213,7 @@ impl fmt::Display for Report {
                 percent(row.others_percent),
             )?;
         }
-        writeln!(f, "own %, rest %: shares of all processors used by this process and by everything else")?;
+        writeln!(f, "own %, rest %: shares of all CPUs used by this process and by everything else")?;
         for aim in &self.aims {
             writeln!(f, "{aim}")?;
         }

@@ -22,8 +22,7 @@ use std::time::{Duration, Instant};
 /// How often it is said how many items are there, while they are put.
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 /// What to do if items cannot be put, however long that is tried.
-const ADVICE: &str =
-    "if the target is busy, begin again later; if it is full, ask for fewer or smaller items";
+const ADVICE: &str = "if the target is busy, retry later; if it is full, use fewer or smaller items";
 
 /// Arguments of `evenkeel bench run`.
 #[derive(Args, Clone, Debug)]
@@ -65,7 +64,7 @@ fn has_success(results: &Results) -> bool {
 fn no_success(results: &Results) -> BenchError {
     let why = match results.steps.iter().flat_map(|step| &step.faults).next() {
         Some(first) => format!("no operation succeeded, first: {}", words(first)),
-        None => "no operation was due; give a higher --rate or a longer --duration".to_owned(),
+        None => "no operation was scheduled; give a higher --rate or a longer --duration".to_owned(),
     };
     BenchError::Check { faults: vec![format!("{}: {why}", results.target)] }
 }
@@ -77,7 +76,7 @@ fn words((code, faults): (&String, &Faults)) -> String {
 
 /// Why items cannot be put, and what to do about it if the target may take them later.
 fn not_put(first: (&String, &Faults)) -> String {
-    let reason = format!("they cannot be put: {}", words(first));
+    let reason = format!("cannot load the items: {}", words(first));
     if first.1.kind == FaultKind::Final { reason } else { format!("{reason}; {ADVICE}") }
 }
 
@@ -132,7 +131,7 @@ impl Subject {
     /// If an item cannot be put.
     pub fn put_all(&self, filling: &Plan) -> Result<bool, BenchError> {
         let (items, began) = (filling.dataset.items, Instant::now());
-        eprintln!("{}: {items} items are put into {}", self.address, filling.dataset.table);
+        eprintln!("{}: loading {items} items into {}", self.address, filling.dataset.table);
         let (mut there, mut next) = (0, PROGRESS_EVERY);
         self.measure(filling, |interval| match interval.faults.iter().next() {
             // What is in flight when somebody ends the bench has no answer.
@@ -142,7 +141,7 @@ impl Subject {
             _ => {
                 there += interval.latencies.values().map(|all| all.service_ns.len()).sum::<u64>();
                 if interval.until >= next && there < items {
-                    eprintln!("{}: {there} of them are there", self.address);
+                    eprintln!("{}: {there} items loaded", self.address);
                     next = interval.until + PROGRESS_EVERY;
                 }
                 Ok(())
@@ -152,7 +151,7 @@ impl Subject {
             eprintln!("{}: ended early, with {there} of {items} items", self.address);
             return Ok(false);
         }
-        eprintln!("{}: they are there after {:.1} s", self.address, began.elapsed().as_secs_f64());
+        eprintln!("{}: items loaded in {:.1} s", self.address, began.elapsed().as_secs_f64());
         Ok(true)
     }
 
@@ -187,13 +186,13 @@ mod tests {
     fn a_run_in_which_nothing_was_due_is_not_said_to_have_failed() {
         let nothing = Summary::new(Setup::default()).end(false);
         let told = no_success(&nothing).to_string();
-        assert!(told.contains("no operation was due; give a higher --rate"), "{told}");
+        assert!(told.contains("no operation was scheduled; give a higher --rate"), "{told}");
     }
 
     #[test]
     fn nobody_is_told_to_wait_for_what_no_time_mends() {
         let told = |kind| not_put((&"code".to_owned(), &Faults { kind, count: 1, first: "why".to_owned() }));
-        assert_eq!(told(FaultKind::Final), "they cannot be put: code: why");
-        assert_eq!(told(FaultKind::Refused), format!("they cannot be put: code: why; {ADVICE}"));
+        assert_eq!(told(FaultKind::Final), "cannot load the items: code: why");
+        assert_eq!(told(FaultKind::Refused), format!("cannot load the items: code: why; {ADVICE}"));
     }
 }

@@ -15,8 +15,10 @@ const MICROSECONDS_MAX: f64 = 365.0 * 24.0 * 3600e6;
 pub fn parse(text: &str) -> Result<Duration, String> {
     let found = UNITS.iter().find_map(|(unit, us)| Some((text.strip_suffix(*unit)?, *us)));
     let (number, unit_us) = found.unwrap_or((text, 1e6));
-    let number: f64 =
-        number.trim_end().parse().map_err(|_| format!("{text:?} is no time; write it like 10s or 500ms"))?;
+    let number: f64 = number
+        .trim_end()
+        .parse()
+        .map_err(|_| format!("{text:?} is not a duration; write it like 10s or 500ms"))?;
     let us = number * unit_us;
     if !(1.0..=MICROSECONDS_MAX).contains(&us) {
         return Err(format!("{text:?} is not between 1us and a year"));

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-const PHASE: &str = "making tables";
+const PHASE: &str = "creating tables";
 /// Tables that are made at the same time.
 const MADE_TOGETHER: u32 = 16;
 const ACTIVE_WITHIN: Duration = Duration::from_secs(60);

@@ -37,7 +37,7 @@ pub struct TargetArguments {
     /// other DynamoDB endpoint), redis://HOST:PORT or etcd://HOST:PORT. `quic://` alone is the cluster of --cluster.
     #[arg(long, value_name = "URL", default_value = "quic://")]
     pub target: Address,
-    /// How to get access to it.
+    /// Connection options.
     #[command(flatten)]
     pub access: AccessArguments,
 }
@@ -48,24 +48,23 @@ pub struct AccessArguments {
     /// The client configuration with the certificates for quic://, as `evenkeel dev` writes it, or its directory.
     #[arg(long, value_name = "FILE", default_value = "./evenkeel-data/client.toml")]
     pub cluster: PathBuf,
-    /// The zone of this machine: over quic://, reads that need not be current go to the replica there [default: all
-    /// reads go to leaders].
+    /// The zone of this machine: over quic://, eventually consistent reads go to the replica there [default: all reads
+    /// go to leaders].
     #[arg(long, value_name = "ZONE")]
     pub zone: Option<String>,
-    /// How many connections share the load. Over HTTP each has one request in flight, so this is also the most in
-    /// flight [default: as many as are needed]. Over quic:// it is the number of clients, each with a connection to
-    /// every shard [default: one for each thread].
+    /// Number of connections. Over HTTP each has one request in flight, so this also limits concurrency [default: as
+    /// many as are needed]. Over quic:// it is the number of clients, each with a connection to every shard [default:
+    /// one for each thread].
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     pub connections: Option<u32>,
-    /// Leave signatures out. Otherwise requests over HTTP are signed by the keys in the environment (AWS_ACCESS_KEY_ID,
-    /// AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION), or by made-up ones, which `evenkeel dev` accepts.
+    /// Do not sign requests. By default HTTP requests are signed with the keys in the environment (AWS_ACCESS_KEY_ID,
+    /// AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION), or with dummy keys, which `evenkeel dev` accepts.
     #[arg(long)]
     pub unsigned: bool,
-    /// The authorities that certificates of https:// must come from, as a PEM file [default: what AWS_CA_BUNDLE or
-    /// SSL_CERT_FILE names, else the system's].
+    /// CA bundle (PEM) for https:// [default: AWS_CA_BUNDLE, SSL_CERT_FILE or the system's].
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// The program that speaks to Redis and etcd: `cargo build --release --manifest-path
+    /// Binary with the Redis and etcd clients, built with `cargo build --release --manifest-path
     /// bench/replicated-peers/Cargo.toml`.
     #[arg(
         long,
@@ -216,11 +215,11 @@ impl FromStr for Address {
     type Err = String;
 
     fn from_str(url: &str) -> Result<Address, String> {
-        let (scheme, rest) = url.split_once("://").ok_or("it begins with quic://, http:// or the like")?;
+        let (scheme, rest) = url.split_once("://").ok_or("expected a scheme such as quic:// or http://")?;
         let protocol = Protocol::ALL.into_iter().find(|protocol| protocol.scheme() == scheme);
         let protocol = protocol.ok_or_else(|| {
             let known: Vec<&str> = Protocol::ALL.into_iter().map(Protocol::scheme).collect();
-            format!("{scheme} is not known here; there are {}", known.join(", "))
+            format!("unknown scheme {scheme}; available: {}", known.join(", "))
         })?;
         let authority = rest.strip_suffix('/').unwrap_or(rest);
         if authority.is_empty() && protocol == Protocol::Quic {
@@ -235,10 +234,10 @@ impl FromStr for Address {
             _ => (authority, None),
         };
         if host.is_empty() || (host.contains(':') && !(host.starts_with('[') && host.ends_with(']'))) {
-            return Err("give a host; IPv6 addresses stand in brackets".to_owned());
+            return Err("missing host; put IPv6 addresses in brackets".to_owned());
         }
         let port = match port {
-            Some(port) => port.parse::<u16>().map_err(|_| format!("{port:?} is no port"))?,
+            Some(port) => port.parse::<u16>().map_err(|_| format!("{port:?} is not a port"))?,
             None => protocol.port().ok_or("give the port of a shard, too")?,
         };
         Ok(Address { protocol, authority: Some(format!("{host}:{port}")) })
@@ -278,13 +277,13 @@ mod tests {
     #[test]
     fn what_is_no_address_is_refused_with_its_reason() {
         let cases = [
-            ("localhost:8000", "it begins with"),
-            ("ftp://h", "there are quic, http, https, redis, etcd"),
+            ("localhost:8000", "expected a scheme"),
+            ("ftp://h", "available: quic, http, https, redis, etcd"),
             ("quic://h", "the port of a shard"),
-            ("http://h:port", "\"port\" is no port"),
+            ("http://h:port", "\"port\" is not a port"),
             ("http://h/path", "only a host and a port"),
             ("http://::1", "IPv6"),
-            ("http://", "give a host"),
+            ("http://", "missing host"),
         ];
         for (given, reason) in cases {
             let refused = given.parse::<Address>().unwrap_err();

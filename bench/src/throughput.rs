@@ -44,30 +44,31 @@ const SCENARIOS: &str = "abcde";
 /// Arguments of `evenkeel bench throughput`.
 #[derive(Args, Clone, Debug)]
 pub struct ThroughputArguments {
-    /// Directory under which a temporary one is made; it must be on a file system with direct IO
-    /// [default: the system's temporary directory, or the current one if that is in memory].
+    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
+    /// directory, or the current one if that is in memory].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Draw all scenarios over time as an SVG file, too.
+    /// Also plot all scenarios over time as SVG.
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
-    /// Which scenarios to play: a, skewed load through changing routers; b, a loud minute after quiet ones; c, one
-    /// tenant beside another one's flood; d, a hot range; e, one hot key.
+    /// Scenarios to run: a, skewed load through changing routers; b, a burst after idle minutes; c, a noisy neighbour;
+    /// d, a hot range; e, a hot key.
     #[arg(long, value_name = "LETTERS", default_value = SCENARIOS, value_parser = letters)]
     only: String,
-    /// Play them in a few minutes instead of a quarter of an hour.
+    /// Run for a few minutes instead of fifteen.
     #[arg(long)]
     quick: bool,
-    /// The limit of the flooded table in scenario c, in write units a second; ten times as much is sent.
+    /// The limit of the flooded table in scenario c, in write units per second; ten times as much is sent.
     #[arg(long, value_name = "UNITS", default_value_t = 300, value_parser = clap::value_parser!(u32).range(FLOODED_UNITS))]
     flooded_units: u32,
-    /// Measure something else: how much more processor time requests take than with the program that --against names.
-    #[arg(long, requires = "against", conflicts_with_all = ["plot", "only", "quick", "flooded_units"])]
+    /// Instead of the scenarios, measure CPU overhead per request relative to the --against binary.
+    #[arg(long = "overhead", alias = "price")]
+    #[arg(requires = "against", conflicts_with_all = ["plot", "only", "quick", "flooded_units"])]
     price: bool,
-    /// Of the price, measure only what a global index costs a PutItem; --against may name the same program.
+    /// With --overhead, measure only the cost of a global index per PutItem; --against may be this binary.
     #[arg(long, requires = "price")]
     index: bool,
-    /// An `evenkeel` from before, which does not count throughput.
+    /// Baseline `evenkeel` binary without throughput accounting.
     #[arg(long, value_name = "PROGRAM", requires = "price")]
     against: Option<PathBuf>,
 }
@@ -160,7 +161,7 @@ fn told(letter: char, shown: &Shown) -> String {
 fn draw(file: &Path, shown: &[(char, Shown)]) -> Result<(), BenchError> {
     let panels: Vec<Timeline<'_>> = shown.iter().map(|(_, shown)| shown.panel.timeline()).collect();
     plot::timelines(file, &panels, &[])?;
-    println!("the picture: {}", file.display());
+    println!("plot: {}", file.display());
     Ok(())
 }
 

@@ -35,19 +35,19 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub struct VerifyArguments {
     #[command(flatten)]
     target: TargetArguments,
-    /// How long clients go on. They end earlier after a million operations.
+    /// Test duration. The test stops early after a million operations.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span::parse)]
     duration: Duration,
-    /// How many clients there are, each with one operation at a time.
+    /// Number of clients, each with one operation in flight.
     #[arg(long, value_name = "NUMBER", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1000))]
     clients: u32,
-    /// How many keys they share. Fewer keys are a harder test, and harder to check.
+    /// Number of shared keys. Fewer keys mean more contention and a slower check.
     #[arg(long, value_name = "NUMBER", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
     keys: u32,
-    /// Write down what clients saw, an event a line.
+    /// Write the client history to this file, one event per line.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Check such a file instead, and ask nobody.
+    /// Check a recorded history instead of running clients.
     #[arg(long, value_name = "FILE", conflicts_with = "history")]
     check: Option<PathBuf>,
 }
@@ -104,7 +104,7 @@ fn watch(arguments: &TargetArguments, plan: Plan, stop: Arc<AtomicBool>) -> Resu
             }
             Protocol::Redis | Protocol::Etcd => Err(BenchError::Argument {
                 flag: "--target",
-                reason: format!("{target} has no conditions as DynamoDB has them; give quic:// or http://"),
+                reason: format!("{target} does not support conditional writes; use quic:// or http://"),
             }),
         }
     }))
@@ -128,7 +128,7 @@ fn judge(history: &History) -> Result<(), BenchError> {
     let refuse = |fault: &str| Err(BenchError::Check { faults: vec![fault.to_owned()] });
     let has_succeeded = |outcome| matches!(outcome, Outcome::Ok { .. } | Outcome::ConditionFailed { .. });
     if !history.operations().iter().any(|operation| has_succeeded(operation.outcome())) {
-        return refuse("no operation succeeded, so nothing is known");
+        return refuse("no operation succeeded, so nothing was verified");
     }
     if let Some(read) = reads::unchosen(history).first() {
         return refuse(&read.to_string());
@@ -138,17 +138,16 @@ fn judge(history: &History) -> Result<(), BenchError> {
     }
     match check(history, Limits::default()) {
         Verdict::Linearizable { keys, operations } => {
-            println!(
-                "right: on each of {keys} keys one order explains all answers ({operations} operations)"
-            );
+            println!("linearizable: {keys} keys, {operations} operations");
             Ok(())
         }
         Verdict::Violation(explanation) => {
             print!("{explanation}");
-            refuse("the answers contradict each other")
+            refuse("the history is not linearizable")
         }
         Verdict::Undecided { keys } => refuse(&format!(
-            "not known for {} keys, because the search for an order takes too long; try more --keys or fewer --clients",
+            "undecided for {} keys, because the linearizability search takes too long; try more --keys or \
+             fewer --clients",
             keys.len()
         )),
     }
@@ -262,7 +261,7 @@ mod tests {
     fn what_cannot_be_verified_is_refused() {
         let arguments = arguments(&["--target", "redis://localhost"]);
         let refused = watch(&arguments.target, PLAN, Arc::default()).unwrap_err().to_string();
-        assert!(refused.contains("redis://localhost:6379 has no conditions"), "{refused}");
+        assert!(refused.contains("redis://localhost:6379 does not support conditional"), "{refused}");
         let nothing = judge(&History::new()).unwrap_err().to_string();
         assert!(nothing.contains("no operation succeeded"), "{nothing}");
     }

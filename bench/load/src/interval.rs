@@ -198,7 +198,7 @@ mod as_bytes {
         let bytes = Vec::<u8>::deserialize(deserializer)?;
         let read = Reader::new().deserialize(&mut bytes.as_slice());
         let mut histogram: Histogram<u64> =
-            read.map_err(|error| D::Error::custom(format_args!("no histogram: {error:?}")))?;
+            read.map_err(|error| D::Error::custom(format_args!("invalid histogram: {error:?}")))?;
         // What is added later may be longer.
         histogram.auto(true);
         Ok(histogram)

@@ -48,9 +48,7 @@ impl FromStr for Workload {
             None if text.contains('=') => (weights(text)?, Keys::Uniform, 0),
             None => {
                 let names = YCSB.map(|known| known.name).join(", ");
-                return Err(format!(
-                    "there is no workload {text:?}; there are {names}, and mixes like get=90,put=10"
-                ));
+                return Err(format!("unknown workload {text:?}; use {names}, or a mix like get=90,put=10"));
             }
         };
         Ok(Workload::Mix {
@@ -98,7 +96,7 @@ impl FromStr for Keys {
                 let (items_percent, operations_percent) = (percent(items)?, percent(operations)?);
                 Ok(Keys::HotSpot { items_percent, operations_percent })
             }
-            _ => Err(format!("there are no keys {text:?}; there are {KEYS}")),
+            _ => Err(format!("unknown key distribution {text:?}; available: {KEYS}")),
         }
     }
 }
@@ -110,7 +108,7 @@ fn exponent(text: &str) -> Result<f64, String> {
 
 fn percent(text: &str) -> Result<f64, String> {
     let given = text.parse().ok().filter(|given: &f64| *given > 0.0 && *given <= 100.0);
-    given.ok_or_else(|| format!("{text:?} is no percentage between 0 and 100"))
+    given.ok_or_else(|| format!("{text:?} is not a percentage between 0 and 100"))
 }
 
 impl FromStr for Sizes {
@@ -151,7 +149,7 @@ fn size(text: &str) -> Result<u32, String> {
 }
 
 fn number(text: &str) -> Result<u32, String> {
-    text.trim().parse().map_err(|_| format!("{text:?} is no whole number"))
+    text.trim().parse().map_err(|_| format!("{text:?} is not an integer"))
 }
 
 #[cfg(test)]
@@ -202,17 +200,17 @@ mod tests {
             (workload("get=90,put"), "\"put\" has no weight"),
             (workload("get=90,gets=1"), "no operation \"gets\""),
             (workload("get=90,get=1"), "get has two weights"),
-            (workload("get=-1"), "no whole number"),
+            (workload("get=-1"), "not an integer"),
             (workload("get=0"), "all weights are 0"),
             (keys("zipf"), "there are uniform, zipfian"),
             (keys("zipfian:1"), "between 0 and 1"),
             (keys("hot:20"), "on 20 % of the items"),
-            (keys("hot:0:80"), "no percentage"),
+            (keys("hot:0:80"), "not a percentage"),
             (sizes("0"), "1 to 409600 bytes"),
             (sizes("9..3"), "9 is more than 3"),
             (sizes("100:90,50"), "\"50\" has no weight"),
             (sizes("100:0"), "all weights are 0"),
-            (sizes("1k"), "no whole number"),
+            (sizes("1k"), "not an integer"),
         ] {
             assert!(refused.contains(reason), "{refused}");
         }

@@ -79,7 +79,7 @@ impl FromStr for Kind {
         let found = Kind::ALL.into_iter().find(|kind| kind.name() == name);
         found.ok_or_else(|| {
             let names: Vec<&str> = Kind::ALL.into_iter().map(Kind::name).collect();
-            format!("there is no operation {name:?}; there are {}", names.join(", "))
+            format!("unknown operation {name:?}; available: {}", names.join(", "))
         })
     }
 }

@@ -63,13 +63,13 @@ impl Plan {
     pub fn check(&self) -> Result<(), String> {
         let Plan { dataset, stretches, in_flight_max, threads, timeout, .. } = self;
         if !(1..=THREADS_MAX).contains(threads) {
-            return Err(format!("{threads} threads; there can be 1 to {THREADS_MAX}"));
+            return Err(format!("{threads} threads; expected 1 to {THREADS_MAX}"));
         }
         if in_flight_max < threads {
             return Err(format!("{in_flight_max} operations in flight are too few for {threads} threads"));
         }
         if !(1..=ITEMS_MAX).contains(&dataset.items) {
-            return Err(format!("{} items; there can be 1 to {ITEMS_MAX}", dataset.items));
+            return Err(format!("{} items; expected 1 to {ITEMS_MAX}", dataset.items));
         }
         let has_size = match &dataset.bytes {
             Sizes::Fixed(_) => true,
@@ -77,13 +77,13 @@ impl Plan {
             Sizes::Weighted(sizes) => sizes.iter().any(|(_, weight)| *weight > 0),
         };
         if !has_size {
-            return Err(format!("{:?} says no size", dataset.bytes));
+            return Err(format!("invalid item size {:?}", dataset.bytes));
         }
         if !(Duration::from_nanos(1)..=TIME_MAX).contains(timeout) {
-            return Err(format!("no operation can be given {timeout:?}"));
+            return Err(format!("invalid timeout {timeout:?}"));
         }
         if stretches.is_empty() {
-            return Err("it has no stretch".to_owned());
+            return Err("the plan has no steps".to_owned());
         }
         stretches.iter().try_for_each(Stretch::check)?;
         self.workload.check()
@@ -104,13 +104,13 @@ pub struct Stretch {
 impl Stretch {
     fn check(&self) -> Result<(), String> {
         if !(Duration::from_nanos(1)..=TIME_MAX).contains(&self.lasts) {
-            return Err(format!("no stretch can last {:?}", self.lasts));
+            return Err(format!("invalid step duration {:?}", self.lasts));
         }
         match self.pace {
             Pace::Open { from_per_second, to_per_second } => {
                 match [from_per_second, to_per_second].into_iter().find(|rate| !RATES.contains(rate)) {
                     Some(rate) => Err(format!(
-                        "{rate} operations a second; there can be {} to {}",
+                        "{rate} operations per second; expected {} to {}",
                         RATES.start(),
                         RATES.end()
                     )),
@@ -185,7 +185,7 @@ impl Workload {
                 [items_percent, operations_percent].into_iter().all(|percent| (0.0..=100.0).contains(percent))
             }
         };
-        if is_possible { Ok(()) } else { Err(format!("{keys:?} is no way to choose items")) }
+        if is_possible { Ok(()) } else { Err(format!("invalid key distribution {keys:?}")) }
     }
 }
 
@@ -241,12 +241,12 @@ mod tests {
             (|plan| plan.threads = 0, "0 threads"),
             (|plan| plan.in_flight_max = 0, "too few for 1 threads"),
             (|plan| plan.dataset.items = 0, "0 items"),
-            (|plan| plan.dataset.bytes = Sizes::Between(2, 1), "no size"),
-            (|plan| plan.timeout = Duration::ZERO, "can be given"),
-            (|plan| plan.stretches.clear(), "no stretch"),
-            (|plan| plan.stretches[0].lasts = Duration::MAX, "can last"),
+            (|plan| plan.dataset.bytes = Sizes::Between(2, 1), "invalid item size"),
+            (|plan| plan.timeout = Duration::ZERO, "invalid timeout"),
+            (|plan| plan.stretches.clear(), "no steps"),
+            (|plan| plan.stretches[0].lasts = Duration::MAX, "invalid step duration"),
             (|plan| plan.workload = "get=1".parse().map(without_weights).unwrap(), "has a weight"),
-            (|plan| plan.workload = "get=1".parse().map(without_keys).unwrap(), "no way to choose"),
+            (|plan| plan.workload = "get=1".parse().map(without_keys).unwrap(), "invalid key distribution"),
         ];
         for (spoil, reason) in cases {
             let mut plan = plan();
@@ -257,7 +257,7 @@ mod tests {
         for wrong in [0.0, -1.0, f64::NAN, f64::INFINITY] {
             let mut plan = plan();
             plan.stretches[0].pace = rate(wrong);
-            assert!(plan.check().unwrap_err().contains("operations a second"));
+            assert!(plan.check().unwrap_err().contains("operations per second"));
         }
     }
 

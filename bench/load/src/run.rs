@@ -29,7 +29,7 @@ pub enum LoadError {
     #[error("the target cannot be measured: {0}")]
     Connect(Fault),
     /// The system has no thread or timer for it.
-    #[error("a thread of the load: {0}")]
+    #[error("load thread: {0}")]
     Thread(io::Error),
     /// The plan makes no sense, or the program that gave it does not listen.
     #[error("{0}")]

@@ -42,7 +42,7 @@ fn serve_on<T: Target>(
             stop.store(true, Ordering::Relaxed);
         }
     })?;
-    heard.map_err(|error| LoadError::Protocol(format!("nobody hears what was measured: {error}")))
+    heard.map_err(|error| LoadError::Protocol(format!("cannot report results: {error}")))
 }
 
 fn read(input: &mut impl BufRead) -> io::Result<Plan> {
@@ -92,7 +92,7 @@ mod tests {
         let (nobody, output) = pipe().unwrap();
         drop(nobody);
         let refused = serve_on(&target, BufReader::new(input), output).unwrap_err();
-        assert!(refused.to_string().contains("nobody hears"), "{refused}");
+        assert!(refused.to_string().contains("cannot report results"), "{refused}");
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub struct Starts {
 impl Starts {
     /// So many operations a second, on average. The seed determines random intervals.
     pub fn new(arrivals: Arrivals, seed: u64, per_second: f64) -> Starts {
-        assert!(per_second.is_finite() && per_second > 0.0, "{per_second} operations a second");
+        assert!(per_second.is_finite() && per_second > 0.0, "{per_second} operations per second");
         let random = match arrivals {
             Arrivals::Even => None,
             Arrivals::Poisson => Some(Random(seed)),
@@ -33,7 +33,7 @@ impl Starts {
 
     /// The same, but the rate goes evenly to another one within this time.
     pub fn to(self, per_second: f64, within: Duration) -> Starts {
-        assert!(per_second.is_finite() && per_second > 0.0, "{per_second} operations a second");
+        assert!(per_second.is_finite() && per_second > 0.0, "{per_second} operations per second");
         Starts { rise: (per_second - self.per_second) / within.as_secs_f64(), ..self }
     }
 

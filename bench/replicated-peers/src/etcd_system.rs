@@ -81,5 +81,5 @@ async fn leader(endpoints: &[String]) -> Result<Client, Fault> {
             leader = Some(client);
         }
     }
-    leader.ok_or_else(|| "no member leads".into())
+    leader.ok_or_else(|| "no member is the leader".into())
 }

@@ -108,7 +108,7 @@ fn ask(task: &str, scheme: &str, address: &str) -> Result<(), Fault> {
         ("load", "etcd") => evenkeel_load::serve(&Etcd::new(address))?,
         ("about", "redis") => tell(Redis::new(address)?.about())?,
         ("about", "etcd") => tell(Etcd::new(address).about())?,
-        _ => return Err(format!("there is no `{task} {scheme}` here").into()),
+        _ => return Err(format!("unknown command `{task} {scheme}`").into()),
     }
     Ok(())
 }

@@ -75,7 +75,7 @@ impl Drop for Process {
 }
 
 fn last_line(text: &str) -> &str {
-    text.trim_end().lines().next_back().unwrap_or("it said nothing")
+    text.trim_end().lines().next_back().unwrap_or("no output")
 }
 
 /// Looks again and again until there is an answer, as long as all processes run.
@@ -115,7 +115,7 @@ pub fn find(program: &str, others: Vec<PathBuf>, package: &str) -> Result<PathBu
     let found =
         env::split_paths(&path).chain(others).map(|place| place.join(program)).find(|file| file.is_file());
     found.ok_or_else(|| {
-        format!("{program} is not there; install it by `sudo apt-get install {package}`").into()
+        format!("{program} not found; install it with `sudo apt-get install {package}`").into()
     })
 }
 

@@ -159,7 +159,7 @@ impl Depths {
         match (first_fault, puts.or(gets)) {
             (None, Some(latencies)) => Ok(Cost::of_latencies("log: the engine of one shard", &latencies)),
             (fault, _) => {
-                let reason = fault.unwrap_or_else(|| "no operation of the engine ended".to_owned());
+                let reason = fault.unwrap_or_else(|| "no engine operation completed".to_owned());
                 Err(BenchError::Phase { phase: PHASE, reason })
             }
         }
@@ -284,7 +284,7 @@ fn ask(goal: &Goal, plan: &Plan, watch: &mut dyn FnMut(Interval)) -> Result<(), 
 fn check(measured: &Interval) -> Result<(), BenchError> {
     let reason = match measured.faults.iter().next() {
         Some((code, faults)) => format!("{} times {code}: {}", faults.count, faults.first),
-        None if measured.ended() == 0 => "no operation ended".to_owned(),
+        None if measured.ended() == 0 => "no operation completed".to_owned(),
         None => return Ok(()),
     };
     Err(BenchError::of_target(PHASE)(reason))
@@ -298,7 +298,7 @@ mod tests {
     #[test]
     fn failures_make_no_budget() {
         let mut interval = Interval::new(1, Duration::ZERO);
-        assert!(check(&interval).unwrap_err().to_string().contains("no operation ended"));
+        assert!(check(&interval).unwrap_err().to_string().contains("no operation completed"));
         let us = Duration::from_micros(1);
         interval.end(Kind::Get, us, us, Ok(()));
         check(&interval).unwrap();

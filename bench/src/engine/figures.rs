@@ -270,7 +270,7 @@ impl<'a> Report<'a> {
     pub(super) fn title(&self) -> String {
         let Settings { memory_bytes, data, leaf_bytes } = self.settings;
         format!(
-            "{} items of {} B, {} MiB of memory, leaves of {} KiB, {} processors, Linux {}",
+            "{} items of {} B, {} MiB of memory, leaves of {} KiB, {} CPUs, Linux {}",
             data.items,
             data.value_bytes,
             memory_bytes >> 20,
@@ -391,7 +391,7 @@ impl<'a> Report<'a> {
         }
         for name in ["durable put, 1 writer: p50", "cold get: p50", "cold gets, 32 readers"] {
             if self.value(name, FLOOR).is_none_or(|value| value <= 0.0) {
-                faults.push(format!("{name}: no floor"));
+                faults.push(format!("{name}: no baseline"));
             }
         }
     }
@@ -428,13 +428,13 @@ fn notes(children: &[Child], measured: &[Measured]) -> Vec<String> {
         let said = measured.load.notes.join("; ");
         match (child.engine == OWN, child.is_bounded()) {
             (true, _) => {
-                format!("{OWN}: half tables, half page cache, but for 16 MiB for all else; direct IO")
+                format!("{OWN}: half memtables, half page cache, less 16 MiB of overhead; direct IO")
             }
             (_, true) => {
-                format!("{}: {said}; a control group holds it to twice its memory and 64 MiB", child.engine)
+                format!("{}: {said}; a cgroup limits it to twice its memory plus 64 MiB", child.engine)
             }
             (_, false) => {
-                format!("{}: {said}; page cache NOT bounded: no control group to be had", child.engine)
+                format!("{}: {said}; page cache NOT bounded: no cgroup available", child.engine)
             }
         }
     };
@@ -448,7 +448,7 @@ impl fmt::Display for Report<'_> {
         writeln!(f, "{}", self.title())?;
         writeln!(
             f,
-            "{} rounds of {} s a step, {} s of overwrites, log made durable by {}",
+            "{} rounds of {} s per step, {} s of overwrites, log made durable by {}",
             self.rounds, self.seconds, self.overwrite_seconds, self.sync_strategy
         )?;
         write!(f, "{:<36} {:>9}", "", "")?;

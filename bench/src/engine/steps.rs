@@ -384,7 +384,7 @@ impl Tally {
         tallies.into_iter().for_each(|tally| all.add(tally));
         match all.first_fault {
             Some(fault) => Err(fault),
-            None => all.gets.summary(took).ok_or_else(|| "no get ended".to_owned()),
+            None => all.gets.summary(took).ok_or_else(|| "no get completed".to_owned()),
         }
     }
 
@@ -395,7 +395,10 @@ impl Tally {
         if let Some(fault) = all.first_fault {
             return Err(fault);
         }
-        all.puts.summary(took).zip(all.gets.summary(took)).ok_or_else(|| "no put or no get ended".to_owned())
+        all.puts
+            .summary(took)
+            .zip(all.gets.summary(took))
+            .ok_or_else(|| "no put or no get completed".to_owned())
     }
 }
 

@@ -128,5 +128,5 @@ fn rows_that_were_not_measured_are_faults_of_a_check() {
     assert_eq!(report.faults(false), Vec::<String>::new());
     let faults = report.faults(true);
     assert!(faults.len() > 20, "{faults:?}");
-    assert!(faults.contains(&"cold get: p50: no floor".to_owned()), "{faults:?}");
+    assert!(faults.contains(&"cold get: p50: no baseline".to_owned()), "{faults:?}");
 }

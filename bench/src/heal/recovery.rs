@@ -196,7 +196,7 @@ impl Step {
 impl fmt::Display for Recovery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (what, step) in
-            [("leader missed", self.missed), ("another one leads", self.led), ("three voters", self.voted)]
+            [("failure detected", self.missed), ("new leader", self.led), ("three voters", self.voted)]
         {
             let Some(Step { groups, first_seconds, half_seconds, last_seconds }) = step else { continue };
             write!(f, "  {what:<18} {groups:>5} partitions: the first after {first_seconds:.2} s, ")?;

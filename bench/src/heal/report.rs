@@ -138,7 +138,7 @@ impl Report {
         };
         let partitions = [
             groups("with three voters", |groups| groups.with_three_voters),
-            groups("with three copies", |groups| groups.with_three_copies),
+            groups("with three replicas", |groups| groups.with_three_copies),
         ];
         let (p50, p999) = (clients(|figures| figures.p50_ms), clients(|figures| figures.p999_ms));
         let mark =
@@ -147,7 +147,7 @@ impl Report {
         let span = |loss: &Loss| Span {
             from_seconds: loss.at_seconds,
             until_seconds: loss.copies_after_seconds.map_or(end, |after| loss.at_seconds + after),
-            label: "copies are missing".to_owned(),
+            label: "replicas are missing".to_owned(),
         };
         let spans: Vec<Span> = self.losses.iter().map(span).collect();
         let (linear, logarithmic) = (Scale::Linear, Scale::Logarithmic);
@@ -163,7 +163,7 @@ impl Report {
             Timeline { title: "clients: p99.9", unit: "ms", scale: logarithmic, series: &p999, marks: &[] },
         ];
         plot::timelines(file, &panels, &spans)?;
-        println!("the picture: {}", file.display());
+        println!("plot: {}", file.display());
         Ok(())
     }
 }
@@ -240,14 +240,14 @@ fn aims(seen: &Seen, recording: &Recording) -> Vec<Aim> {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { processors, partitions, items, item_bytes, per_second, lateness, .. } = self;
-        writeln!(f, "{partitions} partitions, {items} items of {item_bytes} bytes, {processors} processors")?;
-        writeln!(f, "{per_second:.0} operations a second, at random moments; half of them put")?;
+        writeln!(f, "{partitions} partitions, {items} items of {item_bytes} bytes, {processors} CPUs")?;
+        writeln!(f, "{per_second:.0} operations per second, Poisson arrivals, 50 % puts")?;
         for loss in &self.losses {
             let Loss { node, at_seconds, recovery, voters_after_seconds, copies_after_seconds } = loss;
             let told = |after: &Option<f64>| after.map_or("never".to_owned(), |s| format!("after {s:.1} s"));
             let (voters, copies) = (told(voters_after_seconds), told(copies_after_seconds));
             write!(f, "node {node} lost at {at_seconds:.1} s: ")?;
-            writeln!(f, "everywhere three voters {voters}, three copies {copies}")?;
+            writeln!(f, "all partitions have three voters {voters}, three replicas {copies}")?;
             write!(f, "{recovery}")?;
         }
         writeln!(
@@ -262,13 +262,13 @@ impl fmt::Display for Report {
             writeln!(f, "{p50_ms:>9.2} {p99_ms:>9.2} {p999_ms:>9.2} {longest_ms:>9.0}")?;
         }
         let Figures { p50_ms, p99_ms, longest_ms, .. } = lateness;
-        write!(f, "operations began later than due by {p50_ms:.3} ms (p50), {p99_ms:.3} ms (p99), ")?;
+        write!(f, "operations started late by {p50_ms:.3} ms (p50), {p99_ms:.3} ms (p99), ")?;
         writeln!(f, "at most {longest_ms:.1} ms")?;
         for (code, Faults { count, first }) in &self.faults {
             writeln!(f, "{count} failed, {code}, first: {first}")?;
         }
         if let Some(since) = self.overloaded_since_seconds {
-            writeln!(f, "OVERLOADED from {since:.0} s on: operations came faster than they ended")?;
+            writeln!(f, "OVERLOADED from {since:.0} s on: operations arrived faster than they completed")?;
         }
         self.aims.iter().try_for_each(|aim| writeln!(f, "{aim}"))
     }
@@ -372,7 +372,7 @@ mod tests {
         let (seen, recording) = example();
         Report::new(&plan(), &seen, &recording).draw(&file).unwrap();
         let svg = std::fs::read_to_string(&file).unwrap();
-        for text in ["with three copies", "node 2 is lost", "copies are missing", "clients: p99.9"] {
+        for text in ["with three replicas", "node 2 is lost", "replicas are missing", "clients: p99.9"] {
             assert!(svg.contains(text), "{text} is not in {svg}");
         }
     }

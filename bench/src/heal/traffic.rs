@@ -169,7 +169,7 @@ impl Traffic {
         if let Some(version) = after.filter(|_| before == after)
             && !items::is_same(self.template.borrow_mut().fill(number, version), &got)
         {
-            return Err(wrong(format!("item {number} is not its version {version}")));
+            return Err(wrong(format!("item {number} does not have version {version}")));
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout_at};
 
-const PHASE: &str = "looking at partitions";
+const PHASE: &str = "polling partitions";
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const LOOKS_AT_ONCE: usize = 4;
 /// Most looks that nobody has taken yet.
@@ -117,7 +117,10 @@ impl Looks {
                 Ok(Some(look))
             }
             Ok(Some(Err(reason))) => Err(BenchError::Phase { phase: PHASE, reason }),
-            Ok(None) => Err(BenchError::Phase { phase: PHASE, reason: "nobody looks any more".to_owned() }),
+            Ok(None) => Err(BenchError::Phase {
+                phase: PHASE,
+                reason: "the partition monitor has stopped".to_owned(),
+            }),
         }
     }
 }

@@ -99,8 +99,8 @@ pub fn measure(data: &Path, is_quick: bool) -> Result<Shown, BenchError> {
     for Seen { phase, lookups_per_request, figures, .. } in &shown.phases {
         let Figures { p50_ms, p99_ms, p999_ms, successes, .. } = figures;
         println!(
-            "{phase:>8}: {lookups_per_request:.3} look-ups a request, p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms, p99.9 \
-             {p999_ms:.2} ms, {successes} requests"
+            "{phase:>8}: {lookups_per_request:.3} lookups per request, p50 {p50_ms:.2} ms, p99 {p99_ms:.2} \
+             ms, p99.9 {p999_ms:.2} ms, {successes} requests"
         );
     }
     Ok(shown)
@@ -117,11 +117,11 @@ fn measure_with(cluster: &LocalCluster, data: &Path, is_quick: bool) -> Result<S
     let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
     let began = Instant::now();
     let count = runtime.block_on(LocalSet::new().run_until(make_tables(config.clone(), partitions)))?;
-    println!("{count} tables of {partitions} partitions made in {:.0} s", began.elapsed().as_secs_f64());
+    println!("{count} tables of {partitions} partitions created in {:.0} s", began.elapsed().as_secs_f64());
     let gets = Rc::new(Gets::new(cluster.endpoint(), TABLES, count));
     let router = Router { file: data.join("router.toml"), pid_file: data.join("router.pid") };
     let per_second = runtime.block_on(gets.saturate())? * SHARE_OF_MOST;
-    println!("{per_second:.0} requests a second from now on");
+    println!("{per_second:.0} requests per second from now on");
     runtime.block_on(router.start_anew(&gets))?;
     let began = Instant::now();
     let recording = Rc::new(RefCell::new(Recording::new(began, Gets::KINDS, TURN)));
@@ -187,7 +187,7 @@ impl Router {
         match until(BACK_WITHIN, is_back).await {
             Some(_) => Ok(()),
             None => {
-                let reason = format!("the router has not started again after {BACK_WITHIN:?}");
+                let reason = format!("the router did not restart within {BACK_WITHIN:?}");
                 Err(BenchError::Phase { phase: PHASE, reason })
             }
         }
@@ -200,7 +200,7 @@ impl Router {
         let told = spawn_blocking(move || {
             let text = fs::read_to_string(&file).map_err(|error| error.to_string())?;
             let (text, before) =
-                with_ways(&text, &ways).ok_or("its file does not say how much it remembers")?;
+                with_ways(&text, &ways).ok_or("the router's configuration has no cached_routes")?;
             fs::write(&file, text).map_err(|error| error.to_string())?;
             send("HUP", &pid_file).map_err(|error| error.to_string())?;
             Ok::<String, String>(before)

@@ -60,7 +60,7 @@ pub fn measure(is_quick: bool) -> Vec<Figures> {
     for &size in sizes {
         let (needed, free) = (2.0 * bytes_each * size as f64, free_bytes().unwrap_or(f64::MAX) * FREE_PART);
         if needed > free {
-            println!("{size} partitions are left out: two maps of them take {:.1} GB", needed / 1e9);
+            println!("skipping {size} partitions: two maps would need {:.1} GB", needed / 1e9);
             continue;
         }
         let figures = measure_one(World::of(size));
@@ -92,9 +92,9 @@ impl fmt::Display for Figures {
         let Figures { partitions, bytes_each, lookups_per_second, owner_ns, change_ns, equal_seconds } = self;
         write!(
             f,
-            "{partitions:>9} partitions: {bytes_each:.1} bytes each, {lookups_per_second:.0} look-ups/s, a key's \
-             partition found in {owner_ns:.0} ns, a change taken in in {change_ns:.0} ns, another map made equal in \
-             {equal_seconds:.2} s"
+            "{partitions:>9} partitions: {bytes_each:.1} bytes each, {lookups_per_second:.0} lookups/s, a \
+             key's partition found in {owner_ns:.0} ns, a change applied in {change_ns:.0} ns, another map \
+             synchronized in {equal_seconds:.2} s"
         )
     }
 }

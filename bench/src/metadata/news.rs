@@ -65,7 +65,7 @@ pub fn measure(cluster: &LocalCluster, is_quick: bool) -> Result<News, BenchErro
     }))?;
     let split = news.split.map_or_else(|| "not measured".to_owned(), |ms| format!("{ms:.0} ms"));
     println!(
-        "known by every server: a table after {:.0} ms, a split: {split}, a leader after {:.0} ms",
+        "propagated to all servers: a table after {:.0} ms, a split: {split}, a leader after {:.0} ms",
         news.table, news.leader
     );
     Ok(news)
@@ -96,7 +96,7 @@ impl Watched {
         };
         match until(KNOWN_WITHIN, all_know).await {
             Some(took) => Ok(took.as_secs_f64() * 1000.0),
-            None => Err(late("not every metadata server has heard the news", KNOWN_WITHIN)),
+            None => Err(late("the update has not reached every metadata server", KNOWN_WITHIN)),
         }
     }
 
@@ -138,7 +138,7 @@ impl Watched {
         }
         let replicas = self.owner(LED_TABLE, &key).await?.replicas;
         let leader = replicas.iter().find(|replica| replica.state.is_ok_and_leads());
-        let former = leader.ok_or_else(|| late("nobody leads a partition", LED_WITHIN))?.node;
+        let former = leader.ok_or_else(|| late("a partition has no leader", LED_WITHIN))?.node;
         // It hands over at once, and says so to its clients.
         send("TERM", &cluster.pid_file(former.0))?;
         if until(LED_WITHIN, &is_written).await.is_none() {

@@ -67,7 +67,7 @@ pub fn measure(cluster: &LocalCluster) -> Result<Figures, BenchError> {
     for (what, answered) in [("one table", figures.of_one_table), ("16 tables", figures.of_many_tables)] {
         let Answered { per_second, bytes_each } = answered;
         println!(
-            "over QUIC, {BATCH} look-ups of {what} a frame: {per_second:.0} look-ups/s, {bytes_each:.0} bytes each"
+            "over QUIC, {BATCH} lookups of {what} per frame: {per_second:.0} lookups/s, {bytes_each:.0} bytes each"
         );
     }
     Ok(figures)

@@ -113,7 +113,7 @@ impl Report {
         let mark =
             |seen: &Seen| Mark { at_seconds: seen.from_seconds, label: described(seen.phase).to_owned() };
         let marks: Vec<Mark> = self.flush.phases.iter().map(mark).collect();
-        let lookups = [Series { name: "look-ups a request".to_owned(), points: self.flush.lookups.clone() }];
+        let lookups = [Series { name: "lookups per request".to_owned(), points: self.flush.lookups.clone() }];
         let latency = |name: &str, figure: fn(&Second) -> f64| Series {
             name: name.to_owned(),
             points: self.flush.requests.iter().map(|second| (second.at_seconds, figure(second))).collect(),
@@ -123,20 +123,18 @@ impl Report {
             latency("p99", |second| second.figures.p99_ms),
             latency("p99.9", |second| second.figures.p999_ms),
         ];
-        let title = format!(
-            "look-ups that metadata servers get for each request, at {:.0} GetItem/s over HTTP",
-            self.flush.per_second
-        );
+        let title =
+            format!("metadata lookups per request, at {:.0} GetItem/s over HTTP", self.flush.per_second);
         let panels = [
             Timeline {
                 title: &title,
-                unit: "look-ups a request",
+                unit: "lookups per request",
                 scale: Scale::Linear,
                 series: &lookups,
                 marks: &marks,
             },
             Timeline {
-                title: "how long these requests take",
+                title: "request latency",
                 unit: "ms",
                 // A few slow requests must not make the others invisible.
                 scale: Scale::Logarithmic,
@@ -152,9 +150,9 @@ impl Report {
 fn described(phase: &str) -> &'static str {
     match phase {
         "cold" => "the router has just started",
-        WARM => "it remembers all ways",
-        FLUSHED => "it has forgotten all of them",
-        _ => "it remembers none from now on",
+        WARM => "route cache warm",
+        FLUSHED => "route cache cleared",
+        _ => "route cache disabled",
     }
 }
 
@@ -220,7 +218,7 @@ mod tests {
         let file = directory.path().join("metadata.svg");
         report.draw(&file).unwrap();
         let svg = std::fs::read_to_string(&file).unwrap();
-        for text in ["look-ups a request", "it has forgotten all of them", "p50", "p99.9"] {
+        for text in ["lookups per request", "route cache cleared", "p50", "p99.9"] {
             assert!(svg.contains(text), "{text} is not in {svg}");
         }
     }

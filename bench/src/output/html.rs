@@ -86,7 +86,7 @@ fn distributions(steps: &[Step]) -> Result<String, BenchError> {
         let curves = steps.iter().filter_map(|step| Some((step, step.curves.get(&kind)?)));
         let mut series = Vec::new();
         for (step, curves) in curves {
-            let name = if steps.len() > 1 { pace(step.asked_per_second) } else { "from when due".to_owned() };
+            let name = if steps.len() > 1 { pace(step.asked_per_second) } else { "response time".to_owned() };
             series.push(Series { name, points: curves.intended.clone() });
             if steps.len() == 1 && step.asked_per_second.is_some() {
                 series.push(Series { name: "service time".to_owned(), points: curves.service.clone() });
@@ -132,7 +132,7 @@ fn over_time(results: &Results) -> Result<String, BenchError> {
         kinds.iter().map(of_kind).collect()
     };
     let panels = [
-        ("successes a second", "a second", Scale::Linear, of_all(|figures| figures.per_second)),
+        ("successes per second", "a second", Scale::Linear, of_all(|figures| figures.per_second)),
         ("p50", "us", Scale::Logarithmic, of_all(|figures| figures.intended.p50_us)),
         ("p99", "us", Scale::Logarithmic, of_all(|figures| figures.intended.p99_us)),
         ("p99.9", "us", Scale::Logarithmic, of_all(|figures| figures.intended.p999_us)),
@@ -236,10 +236,10 @@ mod tests {
         let page = page(&example(1, "http://h:80")).unwrap();
         for text in [
             "<h1>http://h:80</h1>",
-            "<h2>100 a second for 1 s</h2>",
+            "<h2>100 per second for 1 s</h2>",
             "<tr><th>get</th><td>100</td><td>100.0</td>",
             "1 failed, http://h:80, first: http://h:80",
-            "\nfrom when due\n",
+            "\nresponse time\n",
             "\nservice time\n",
             "\n99\n",
             "\nwarm-up\n",
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_picture_shows_all_operations_that_succeeded() {
-        for (steps, names) in [(1, &["get"][..]), (2, &["get, 100 a second", "get, 200 a second"][..])] {
+        for (steps, names) in [(1, &["get"][..]), (2, &["get, 100 per second", "get, 200 per second"][..])] {
             let mut results = example(steps, "quic://");
             let other = results.steps[0].curves[&Kind::Get].clone();
             results.steps[0].curves.insert(Kind::Scan, other);
@@ -275,7 +275,7 @@ mod tests {
     fn several_steps_are_compared_in_one_picture() {
         let page = page(&example(3, "quic://")).unwrap();
         assert_eq!((page.matches("<h2>").count(), page.matches("<svg").count()), (3 + 3, 2));
-        for step in ["100 a second", "200 a second", "300 a second"] {
+        for step in ["100 per second", "200 per second", "300 per second"] {
             assert_eq!(page.matches(&format!("\n{step}\n")).count(), 2, "a line and a span: {page}");
         }
     }

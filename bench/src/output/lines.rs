@@ -95,6 +95,6 @@ mod tests {
         let last = next(1, 130);
         assert_eq!(last.len(), 2, "{last:?}");
         assert!(last[0].starts_with("   130 s  get 1/s") && last[0].ends_with("10 failed"), "{last:?}");
-        assert!(last[1].starts_with("as fast as it answers"), "{last:?}");
+        assert!(last[1].starts_with("maximum rate"), "{last:?}");
     }
 }

@@ -53,12 +53,12 @@ pub(super) fn lines(title: &str, last: &Interval, so_far: &Interval, in_flight: 
     }
     let Percentiles { p50_us, p99_us, max_us, .. } = Percentiles::of(&so_far.lateness_ns);
     let [p50, p99, max] = [p50_us, p99_us, max_us].map(us);
-    lines.push(format!("{in_flight} in flight; begun late by {p50} (p50), {p99} (p99), {max} us (max)"));
+    lines.push(format!("{in_flight} in flight; started late by {p50} (p50), {p99} (p99), {max} us (max)"));
     if so_far.is_overloaded {
-        lines.push("OVERLOADED: operations come faster than they end".to_owned());
+        lines.push("OVERLOADED: operations arrive faster than they complete".to_owned());
     }
     if so_far.was_gone {
-        lines.push("NO ANSWERS: the target answered nothing for a time".to_owned());
+        lines.push("NO ANSWERS: the target stopped responding for a while".to_owned());
     }
     lines
 }
@@ -96,9 +96,9 @@ mod tests {
             Fault { kind: FaultKind::Throttled, code: "slow down".to_owned(), message: String::new() };
         last.end(Kind::ReadModifyWrite, Duration::ZERO, Duration::ZERO, Err(fault));
         so_far.is_overloaded = true;
-        let lines = lines("1 a second for 200 s", &last, &so_far, 3);
+        let lines = lines("1 per second for 200 s", &last, &so_far, 3);
         let begins = |begin: &str| lines.iter().position(|line| line.starts_with(begin)).unwrap();
-        assert_eq!(lines[0], "1 a second for 200 s, after 100 s");
+        assert_eq!(lines[0], "1 per second for 200 s, after 100 s");
         let [above, below] = [begins("last second"), begins("so far")].map(|head| &lines[head + 1]);
         let cells = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         assert_eq!(cells(above), ["read-modify-write", "0", "0.0", "0.0", "0.0", "0.0", "1", "0"]);

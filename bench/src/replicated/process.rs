@@ -44,7 +44,7 @@ impl Process {
     /// Why it does not listen.
     pub(crate) fn say(&mut self, what: &impl Serialize) -> Result<(), String> {
         let line = serde_json::to_string(what).map_err(|error| error.to_string())?;
-        let input = self.input.as_mut().ok_or("it was told to end")?;
+        let input = self.input.as_mut().ok_or("interrupted")?;
         writeln!(input, "{line}").map_err(|error| self.last_words(&error.to_string()))
     }
 
@@ -53,7 +53,7 @@ impl Process {
     /// # Errors
     /// Why it says nothing, or nothing that makes sense.
     pub(crate) fn hear<T: DeserializeOwned>(&mut self) -> Result<T, String> {
-        self.line()?.ok_or_else(|| self.last_words("it ended"))
+        self.line()?.ok_or_else(|| self.last_words("the process exited"))
     }
 
     /// The same, for a process that may end in order instead: then it yields nothing.
@@ -64,7 +64,7 @@ impl Process {
         if let Some(said) = self.line()? {
             return Ok(Some(said));
         }
-        let words = self.last_words("it failed without a word");
+        let words = self.last_words("the process failed without output");
         let status = self.child.wait().map_err(|error| error.to_string())?;
         if status.success() { Ok(None) } else { Err(words) }
     }

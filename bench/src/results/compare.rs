@@ -22,20 +22,20 @@ const TURN_RATIO_MAX: f64 = 1.5;
 /// Arguments of `evenkeel bench compare`.
 #[derive(Args, Clone, Debug)]
 pub struct CompareArguments {
-    /// What `evenkeel bench run --json` wrote before a change.
+    /// Baseline result from `evenkeel bench run --json`.
     #[arg(value_name = "BEFORE")]
     pub(crate) before: PathBuf,
-    /// What it wrote after the change.
+    /// Result to compare with the baseline.
     #[arg(value_name = "AFTER")]
     pub(crate) after: PathBuf,
-    /// How much worse a figure may be, in percent.
+    /// Tolerated regression, in percent.
     #[arg(long, value_name = "PERCENT", default_value_t = 5.0, value_parser = percent)]
     pub(crate) threshold: f64,
 }
 
 fn percent(text: &str) -> Result<f64, String> {
-    let percent: f64 = text.parse().map_err(|_| "it is no number".to_owned())?;
-    if (0.0..100.0).contains(&percent) { Ok(percent) } else { Err("it is not from 0 to 100".to_owned()) }
+    let percent: f64 = text.parse().map_err(|_| "expected a number".to_owned())?;
+    if (0.0..100.0).contains(&percent) { Ok(percent) } else { Err("must be from 0 to 100".to_owned()) }
 }
 
 /// A figure that is compared: whether more of it is better, and where it is found.
@@ -139,7 +139,7 @@ impl Row {
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.differences.iter().try_for_each(|difference| writeln!(f, "not the same: {difference}"))?;
-        writeln!(f, "{:<40} {:>9} {:>9}  change (95 % certain)", "", "before", "after")?;
+        writeln!(f, "{:<40} {:>9} {:>9}  change (95 % confidence)", "", "before", "after")?;
         for row in &self.rows {
             let verdict = match row.verdict {
                 Verdict::Worse => "WORSE",
@@ -173,8 +173,8 @@ fn differences(before: &Results, after: &Results) -> Vec<String> {
     if let [Some(before), Some(after)] = turns
         && before.max(after) > before.min(after) * TURN_RATIO_MAX
     {
-        let turns = format!("turns of {before:.0} s before, of {after:.0} s after");
-        differences.push(format!("{turns}; the slowest of a longer turn are slower"));
+        let turns = format!("intervals of {before:.0} s before, of {after:.0} s after");
+        differences.push(format!("{turns}; longer intervals have higher tail latencies"));
     }
     differences
 }
@@ -295,7 +295,7 @@ mod tests {
             "not the same: rate: nothing before, 500 after\n",
             "not the same: processors: ",
             "not the same: overloaded steps: 0 before, 1 after\n",
-            "not the same: turns of 1 s before, of 4 s after; ",
+            "not the same: intervals of 1 s before, of 4 s after; ",
             "get per second ",
         ] {
             assert!(told.contains(text), "{text:?} is not in {told}");

@@ -22,8 +22,8 @@ impl fmt::Display for Results {
             write!(f, "\n{step}")?;
         }
         match (self.steps.is_empty(), self.is_interrupted) {
-            (true, _) => writeln!(f, "\nIt ended before anything was measured."),
-            (false, true) => writeln!(f, "\nIt was ended early."),
+            (true, _) => writeln!(f, "\nStopped before anything was measured."),
+            (false, true) => writeln!(f, "\nStopped early."),
             (false, false) => Ok(()),
         }
     }
@@ -32,7 +32,7 @@ impl fmt::Display for Results {
 impl fmt::Display for Environment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Environment { program, processors, processor, kernel, memory_mib, disk, others, .. } = self;
-        write!(f, "{program}, {processors} processors")?;
+        write!(f, "{program}, {processors} CPUs")?;
         if !processor.is_empty() {
             write!(f, " ({processor})")?;
         }
@@ -87,25 +87,28 @@ impl Step {
             }));
         }
         if self.left_out > 0 {
-            notes.push(format!("{} left out, because too many others were in flight", self.left_out));
+            notes.push(format!("{} skipped, because too many others were in flight", self.left_out));
         }
         if self.asked_per_second.is_some() {
             let Percentiles { p50_us, p99_us, max_us, .. } = self.lateness;
             let [p50, p99, max] = [p50_us, p99_us, max_us].map(us);
             let late = format!("late by {p50} us (p50), {p99} us (p99), at most {max} us");
-            notes.push(format!("the load began operations {late}"));
+            notes.push(format!("the load generator started operations {late}"));
         }
         let others = self.others_processor_us.map(us);
         let others =
             others.map_or(String::new(), |us| format!(", {us} us for everything else on this machine"));
-        notes.push(format!("processor time an operation: {} us for the load{others}", us(self.processor_us)));
+        notes.push(format!(
+            "CPU time per operation: {} us for the load generator{others}",
+            us(self.processor_us)
+        ));
         if self.is_overloaded {
-            let what = "operations came faster than they ended";
-            notes.push(format!("OVERLOADED: {what}. So these latencies measure the queue; ask for less."));
+            let what = "operations arrived faster than they completed";
+            notes.push(format!("OVERLOADED: {what}. These latencies measure queueing; lower --rate."));
         }
         if self.was_gone {
-            let what = "the target answered nothing for a time, and operations piled up";
-            notes.push(format!("NO ANSWERS: {what}. So these latencies do not tell what it can do."));
+            let what = "the target stopped responding for a while, and operations piled up";
+            notes.push(format!("NO ANSWERS: {what}. These latencies do not reflect its capacity."));
         }
         notes
     }
@@ -129,7 +132,7 @@ fn row(f: &mut fmt::Formatter<'_>, name: &str, cells: &[impl fmt::Display; 9]) -
 
 /// How much was asked for, in words.
 pub(crate) fn pace(asked_per_second: Option<f64>) -> String {
-    asked_per_second.map_or("as fast as it answers".to_owned(), |asked| format!("{} a second", short(asked)))
+    asked_per_second.map_or("maximum rate".to_owned(), |asked| format!("{} per second", short(asked)))
 }
 
 /// A time in microseconds, with a decimal if it is short.
@@ -188,14 +191,14 @@ mod tests {
     #[test]
     fn service_times_stand_below_the_intended_ones_and_failures_have_none() {
         let said = example(Pace::Open { from_per_second: 200.0, to_per_second: 200.0 }, true).to_string();
-        assert!(said.contains("settings: rate 200\n") && said.contains("\n200 a second for 1 s"), "{said}");
+        assert!(said.contains("settings: rate 200\n") && said.contains("\n200 per second for 1 s"), "{said}");
         let gets = columns(&said, "get ");
         assert_eq!((gets[0], gets[1], gets.len()), ("100", "100.0", 9));
         assert!(gets[3].starts_with("300"), "the median is 30 ms: {said}");
         assert!(columns(&said, "  service time")[1].starts_with("200"), "{said}");
         assert_eq!(columns(&said, "put "), ["0", "0.0", "-", "-", "-", "-", "-", "-", "-"]);
         assert!(said.contains("\n100 throttled, SlowDown, first: [31mred more\n"), "{said}");
-        assert!(said.contains("\n7 left out") && said.contains("\nOVERLOADED: "), "{said}");
+        assert!(said.contains("\n7 skipped") && said.contains("\nOVERLOADED: "), "{said}");
         assert!(said.contains("late by 0.0 us (p50)"), "{said}");
     }
 
@@ -204,13 +207,13 @@ mod tests {
         let mut interval = Interval::new(0, Duration::ZERO);
         interval.was_gone = true;
         let said = Step::new(Some(200.0), &interval).to_string();
-        assert!(said.contains("\nNO ANSWERS: ") && !said.contains("ask for less"), "{said}");
+        assert!(said.contains("\nNO ANSWERS: ") && !said.contains("lower --rate"), "{said}");
     }
 
     #[test]
     fn a_closed_loop_has_one_latency() {
         let said = example(Pace::Closed, false).to_string();
-        assert!(said.contains("\nas fast as it answers for 1 s"), "{said}");
+        assert!(said.contains("\nmaximum rate for 1 s"), "{said}");
         for missing in ["service time", "late by", "OVERLOADED"] {
             assert!(!said.contains(missing), "{missing} is in {said}");
         }
@@ -219,7 +222,7 @@ mod tests {
     #[test]
     fn a_run_that_measured_nothing_says_so() {
         let said = Summary::new(Setup::default()).end(true).to_string();
-        assert!(said.ends_with("ended before anything was measured.\n"), "{said}");
+        assert!(said.ends_with("Stopped before anything was measured.\n"), "{said}");
     }
 
     #[test]

@@ -218,8 +218,8 @@ mod tests {
     #[test]
     fn stretches_have_titles() {
         let titles = [0, 1, 2, 3].map(|stretch| setup().title(stretch));
-        let first = ["warm-up: 10 a second for 2 s", "step 1 of 2: 10 a second for 2 s"];
-        assert_eq!(titles, [first[0], first[1], "step 2 of 2: 20 a second for 2 s", ""]);
+        let first = ["warm-up: 10 per second for 2 s", "step 1 of 2: 10 per second for 2 s"];
+        assert_eq!(titles, [first[0], first[1], "step 2 of 2: 20 per second for 2 s", ""]);
     }
 
     #[test]

@@ -28,17 +28,17 @@ const THRESHOLD: f64 = 0.05;
 /// Arguments of `evenkeel bench ab`.
 #[derive(Args, Clone, Debug)]
 pub struct AbArguments {
-    /// What is measured: a URL, as `bench run --target` takes it; the data directory of a cluster that `evenkeel dev`
-    /// runs; or a program, which runs a cluster for this measurement, as `PROGRAM dev` with half of its usual memory.
+    /// Baseline: a URL as for `bench run --target`, the data directory of a running `evenkeel dev`, or a binary, which
+    /// is started as `PROGRAM dev` with half its default memory.
     #[arg(value_name = "A")]
     first: Side,
-    /// What is compared with it.
+    /// Target to compare with the baseline.
     #[arg(value_name = "B")]
     second: Side,
-    /// How often both are measured; six times are needed to tell a difference from chance.
+    /// Number of rounds; statistical significance needs at least six.
     #[arg(long, value_name = "NUMBER", default_value_t = 10, value_parser = value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Write all figures as JSON, too: an array of the two results.
+    /// Also write both results as a JSON array.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
     #[command(flatten)]
@@ -91,7 +91,7 @@ pub fn run(arguments: &AbArguments, program: &str) -> Result<(), BenchError> {
     let each = plan.stretches.iter().filter(|stretch| stretch.is_measured).count();
     let rows = compare(before, after, complete as usize * each);
     println!("A: {}\nB: {}\n{complete} rounds\n", before.target, after.target);
-    println!("{:<28} {:>10} {:>10}  change (95 % certain)", "", "A", "B");
+    println!("{:<28} {:>10} {:>10}  change (95 % confidence)", "", "A", "B");
     rows.iter().for_each(|row| println!("{row}"));
     let worse = rows.iter().filter(|row| row.verdict == Verdict::Worse);
     let faults: Vec<String> = worse.map(|row| format!("{} {}", row.name, row.ratio)).collect();

@@ -21,10 +21,10 @@ const FAILED_PART_MAX: f64 = 0.01;
 /// Arguments of `evenkeel bench knee`.
 #[derive(Args, Clone, Debug)]
 pub struct KneeArguments {
-    /// The percentile that counts.
+    /// Latency percentile to test.
     #[arg(long, value_name = "PERCENT", default_value_t = 99.0, value_parser = percentile)]
     percentile: f64,
-    /// The limit that it must keep, from the moment when an operation was due to its end, for each kind of operation.
+    /// Latency limit for each operation type, measured from the scheduled start.
     #[arg(long, value_name = "TIME", default_value = "5ms", value_parser = span::parse)]
     limit: Duration,
     #[command(flatten)]
@@ -35,7 +35,7 @@ pub struct KneeArguments {
 
 fn percentile(text: &str) -> Result<f64, String> {
     let given = text.parse().ok().filter(|given: &f64| *given > 0.0 && *given <= 100.0);
-    given.ok_or_else(|| "it is not between 0 and 100".to_owned())
+    given.ok_or_else(|| "must be between 0 and 100".to_owned())
 }
 
 /// Searches, and prints what each rate has shown.
@@ -72,7 +72,7 @@ pub fn run(arguments: &KneeArguments) -> Result<(), BenchError> {
     };
     let held = format!("p{percentile} of each operation within {limit:?}");
     match found {
-        Found::Rate(rate) => println!("\n{rate:.0} operations a second keep the {held}"),
+        Found::Rate(rate) => println!("\n{rate:.0} operations per second keep the {held}"),
         Found::Nothing => {
             return Err(BenchError::Check { faults: vec![format!("no rate keeps the {held}")] });
         }
@@ -129,7 +129,7 @@ impl Tried {
             return Verdict {
                 slowest: Duration::ZERO,
                 failed_part: 1.0,
-                fault: Some("nothing ended".to_owned()),
+                fault: Some("nothing completed".to_owned()),
             };
         };
         let of = |times_ns: &hdrhistogram::Histogram<u64>| times_ns.value_at_percentile(percentile);

@@ -17,56 +17,56 @@ const IN_FLIGHT_OPEN: u32 = 4096;
 /// Arguments that say what is asked, and how much of it.
 #[derive(Args, Clone, Debug)]
 pub struct LoadArguments {
-    /// What is asked: a workload of YCSB, ycsb-a to ycsb-f, or operations with weights, like get=90,put=10. There are
-    /// get, get-any (whose answer need not be the newest), put, update, read-modify-write, query, scan, batch-get,
-    /// batch-put, and transaction, for targets that have them.
+    /// YCSB workload (ycsb-a to ycsb-f) or weighted mix, like get=90,put=10. Operations: get, get-any (eventually
+    /// consistent), put, update, read-modify-write, query, scan, batch-get, batch-put and transaction, where the target
+    /// supports them.
     #[arg(long, value_name = "WORKLOAD", default_value = "ycsb-a")]
     workload: Given<Workload>,
-    /// Operations that begin each second, whether earlier ones have ended or not: 1000; in steps, 1000,2000,4000; or
-    /// rising, 1000..4000. With max, each one that ends is followed by the next.
+    /// Open-loop operations per second: fixed (1000), steps (1000,2000,4000) or a ramp (1000..4000). `max` runs a
+    /// closed loop.
     #[arg(long, value_name = "RATE", default_value = "1000")]
     rate: Given<Rates>,
-    /// Whether operations begin at random moments, as those of many clients do, or at even intervals.
+    /// Arrival process: random, as from many independent clients, or evenly spaced.
     #[arg(long, value_name = "HOW", default_value = "poisson",
         value_parser = PossibleValuesParser::new(["poisson", "even"]).map(arrivals))]
     arrivals: Arrivals,
-    /// Most operations in flight [default: 64 with --rate max, else 4096].
+    /// Maximum operations in flight [default: 64 with --rate max, else 4096].
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u32).range(1..=1_000_000))]
     concurrency: Option<u32>,
-    /// Threads that ask. One begins tens of thousands of operations a second.
+    /// Load generator threads. Each can start tens of thousands of operations per second.
     #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = value_parser!(u32).range(1..=1024))]
     threads: u32,
-    /// How long an operation may take.
+    /// Timeout per operation.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = span::parse)]
     timeout: Duration,
-    /// How long is measured. Steps share this time, and so do the rounds of `bench ab`; `bench knee` takes it for each
+    /// Measurement duration, divided among steps and among the rounds of `bench ab`; `bench knee` uses it for each
     /// rate.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span::parse)]
     duration: Duration,
-    /// How long operations go on before their figures count; 0 for not at all.
+    /// Warm-up duration; 0 disables it.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = span_or_none)]
     warm_up: Duration,
-    /// Determines all that is drawn at random.
+    /// Random seed.
     #[arg(long, value_name = "NUMBER", default_value_t = 32)]
     seed: u64,
-    /// The table, which is made if it is not there. In Redis and etcd all keys begin with it.
+    /// Table name, created if missing. For Redis and etcd, the key prefix.
     #[arg(long, value_name = "NAME", default_value = "evenkeel-bench")]
     table: String,
-    /// How many items there are.
+    /// Number of items.
     #[arg(long, value_name = "NUMBER", default_value_t = 100_000,
         value_parser = value_parser!(u64).range(1..=9_000_000_000))]
     items: u64,
-    /// Size of an item: 1024; anything between two sizes, 100..4096; or sizes with weights, 100:90,4096:10.
+    /// Item size: fixed (1024), a range (100..4096) or weighted (100:90,4096:10).
     #[arg(long, value_name = "BYTES", default_value = "1024")]
     item_bytes: Given<Sizes>,
-    /// How many items have the same partition key [default: 100 if there are queries, else 1].
+    /// Items per partition key [default: 100 if there are queries, else 1].
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u32).range(1..))]
     group: Option<u32>,
-    /// Which items are asked for: uniform, zipfian, latest (mostly new ones), sequential, or hot:20:80 for 80 % of the
-    /// operations on 20 % of the items [default: as the workload says; uniform for one of your own].
+    /// Key distribution: uniform, zipfian, latest (mostly new ones), sequential, or hot:20:80 for 80 % of the
+    /// operations on 20 % of the items [default: the workload's; uniform for a custom mix].
     #[arg(long, value_name = "KEYS")]
     keys: Option<Given<Keys>>,
-    /// The items are there already. Otherwise each is put once before anything is measured.
+    /// Skip loading the items, because they already exist.
     #[arg(long)]
     no_fill: bool,
 }
@@ -104,7 +104,7 @@ fn pace(text: &str) -> Result<Pace, String> {
     }
     let rate = |text: &str| {
         let rate = text.trim().parse().ok().filter(|rate: &f64| *rate > 0.0 && rate.is_finite());
-        rate.ok_or_else(|| format!("{text:?} is no rate; write it like 1000, 1000..4000 or max"))
+        rate.ok_or_else(|| format!("{text:?} is not a rate; write it like 1000, 1000..4000 or max"))
     };
     let (from, to) = text.split_once("..").unwrap_or((text, text));
     Ok(Pace::Open { from_per_second: rate(from)?, to_per_second: rate(to)? })
@@ -159,7 +159,8 @@ impl LoadArguments {
         let refuse = |flag, reason| Err(BenchError::Argument { flag, reason });
         let smallest = smallest(&plan.dataset.bytes);
         if (smallest as usize) < ITEM_BYTES_MIN {
-            let reason = format!("an item has {ITEM_BYTES_MIN} bytes at least, for its keys; not {smallest}");
+            let reason =
+                format!("an item needs at least {ITEM_BYTES_MIN} bytes for its keys, not {smallest}");
             return refuse("--item-bytes", reason);
         }
         if in_flight_max < self.threads {
@@ -312,7 +313,7 @@ mod tests {
     #[test]
     fn what_makes_no_sense_is_refused_by_its_flag() {
         for (arguments, reason) in [
-            (["--item-bytes", "44"], "--item-bytes: an item has 45 bytes"),
+            (["--item-bytes", "44"], "--item-bytes: an item needs at least 45 bytes"),
             (["--rate", "1e12"], "--rate, --duration: 1000000000000 operations"),
         ] {
             let refused = load(&arguments).plan(1).unwrap_err().to_string();

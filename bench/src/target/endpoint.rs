@@ -124,7 +124,7 @@ impl Endpoint {
         let usual_port = address.protocol.port().map_or_else(String::new, |port| format!(":{port}"));
         let host = authority.strip_suffix(&usual_port).unwrap_or(&authority);
         let host =
-            HeaderValue::from_str(host).map_err(|_| refuse(format!("{authority:?} is no name of a host")))?;
+            HeaderValue::from_str(host).map_err(|_| refuse(format!("{authority:?} is not a host name")))?;
         let tls = match address.protocol {
             Protocol::Https => {
                 let name = authority.rsplit_once(':').map_or(&*authority, |(name, _)| name);
@@ -191,7 +191,7 @@ impl Endpoint {
             signed.map_err(|error| Fault {
                 kind: FaultKind::Refused,
                 code: "not signed".to_owned(),
-                message: format!("the access key cannot stand in a request: {error}"),
+                message: format!("the access key is not valid in an HTTP header: {error}"),
             })?;
         }
         Ok(Request::from_parts(parts, Full::new(body)))
@@ -319,7 +319,7 @@ impl Connections {
         let no_answer = || Fault {
             kind: FaultKind::Unanswered,
             code: "timeout".to_owned(),
-            message: format!("{operation} is not answered after {ANSWERED_WITHIN:?}"),
+            message: format!("{operation} timed out after {ANSWERED_WITHIN:?}"),
         };
         let answer = answered.unwrap_or_else(|_| Err(no_answer()))?;
         serde_json::from_slice(&answer).map_err(|_| refusal(200, &answer))

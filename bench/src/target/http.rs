@@ -113,7 +113,7 @@ fn check_keys(name: &str, table: &Value) -> Result<(), Fault> {
         return Ok(());
     }
     let message = format!(
-        "table {name} is there, but not with the keys {} and {}; choose another one",
+        "table {name} exists, but not with the keys {} and {}; choose another one",
         items::PARTITION,
         items::SORT
     );
@@ -322,7 +322,7 @@ struct Left {
 fn check_batch(answer: &[u8]) -> Result<(), Fault> {
     let (kind, code, message) = match serde_json::from_slice::<Left>(answer) {
         Ok(left) if left.tables.is_empty() => return Ok(()),
-        Ok(_) => (FaultKind::Throttled, "unprocessed", "a part of a batch was left undone".to_owned()),
+        Ok(_) => (FaultKind::Throttled, "unprocessed", "a batch returned unprocessed items".to_owned()),
         Err(error) => (FaultKind::Refused, "wrong answer", format!("the answer to a batch: {error}")),
     };
     Err(Fault { kind, code: code.to_owned(), message })

@@ -43,8 +43,8 @@ pub fn run(against: &Path, data: Option<&Path>, has_index: bool) -> Result<(), B
 fn judge(name: &str, cost: Compared, price_max: f64) -> Aim {
     let Compared { before, now, ratio, low, high } = cost;
     let name = format!(
-        "processor time of a {name}: {now:.1} us, before {before:.1} us, ratio {ratio:.3} ({low:.3} to {high:.3}); its \
-         upper end at most"
+        "CPU time per {name}: {now:.1} us, before {before:.1} us, ratio {ratio:.3} ({low:.3} to {high:.3}); \
+         upper bound at most"
     );
     Aim::at_most(name, high, price_max)
 }

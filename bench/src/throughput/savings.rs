@@ -57,8 +57,8 @@ fn judge(answers: Answers, change: Duration, end: Duration) -> Shown {
     let got = used / (loud + saved);
     Shown {
         found: format!(
-            "after {:.0} s at a tenth of its limit a table uses {used:.0} units in {:.0} s, {:.1} % of {loud:.0} \
-             promised and {saved:.0} saved ones{}",
+            "after {:.0} s at a tenth of its limit a table uses {used:.0} units in {:.0} s, {:.1} % of \
+             {loud:.0} provisioned and {saved:.0} burst units{}",
             change.as_secs_f64(),
             (end - change).as_secs_f64(),
             got * 100.0,
@@ -67,10 +67,10 @@ fn judge(answers: Answers, change: Duration, end: Duration) -> Shown {
         bound: "97 to 103 %".to_owned(),
         is_kept: BOUND.contains(&got),
         panel: Panel {
-            title: format!("b: {QUIET} and then {LOUD} writes a second on a table of {UNITS} write units"),
-            unit: "writes a second",
+            title: format!("b: {QUIET} and then {LOUD} writes per second on a table of {UNITS} write units"),
+            unit: "writes per second",
             series: vec![answers.rates("writes"), level("its limit", UNITS, end)],
-            marks: marks("the loud time begins", &[change]),
+            marks: marks("burst begins", &[change]),
         },
     }
 }
@@ -89,7 +89,7 @@ mod tests {
         };
         let exact = shown(2_631);
         assert!(exact.is_kept, "{}", exact.found);
-        assert!(exact.found.contains("100.0 % of 2000 promised and 1800 saved"), "{}", exact.found);
+        assert!(exact.found.contains("100.0 % of 2000 provisioned and 1800 burst"), "{}", exact.found);
         assert!(!shown(5_000).is_kept, "nothing was saved");
         assert!(!shown(2_500).is_kept, "too much was given");
     }

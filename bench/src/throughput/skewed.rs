@@ -85,8 +85,8 @@ fn judge(answers: &Answers, parts: &[Part], splits: &[Duration], partitions: usi
         bound: "97 to 103 %".to_owned(),
         is_kept: got.iter().all(|got| BOUND.contains(got)),
         panel: Panel {
-            title: format!("a: {ASKED} writes a second on one partition of a table of {UNITS} write units"),
-            unit: "writes a second",
+            title: format!("a: {ASKED} writes per second on one partition of a table of {UNITS} write units"),
+            unit: "writes per second",
             series: vec![
                 answers.rates("writes"),
                 level("its limit", UNITS, end),

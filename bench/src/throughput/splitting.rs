@@ -88,7 +88,7 @@ fn judge_range(answers: &Answers, splits: &[Duration], busy: &[(Duration, f64)],
         levels.iter().map(|level| format!("{:.0} ({:.0} %)", level.per_second, level.busy_percent)).collect();
     Shown {
         found: format!(
-            "a hot range is split {} times; writes a second between splits, and how busy the machine was: {}; the \
+            "a hot range is split {} times; writes per second between splits, and CPU utilization: {}; the \
              longest time without a write is {:.0} ms around a split and {:.0} ms in all{}",
             splits.len(),
             told.join(", "),
@@ -97,7 +97,7 @@ fn judge_range(answers: &Answers, splits: &[Duration], busy: &[(Duration, f64)],
             answers.failures()
         ),
         bound:
-            "each split brings more until the machine is busy; no gap over 50 ms around one, and none of 1 s"
+            "each split raises throughput until the CPU is saturated; no gap over 50 ms around one, and none of 1 s"
                 .to_owned(),
         is_kept: levels.len() > 1
             && levels.windows(2).all(rises)
@@ -105,10 +105,10 @@ fn judge_range(answers: &Answers, splits: &[Duration], busy: &[(Duration, f64)],
             && longest < Duration::from_secs(1),
         panel: Panel {
             title: format!("d: {KEYS} neighbouring keys of a table on demand"),
-            unit: "writes a second",
+            unit: "writes per second",
             series: vec![
                 answers.rates("writes"),
-                level("what one partition may take", f64::from(PARTITION_UNITS), end),
+                level("partition limit", f64::from(PARTITION_UNITS), end),
             ],
             marks: marks("split", splits),
         },
@@ -150,11 +150,8 @@ fn judge_key(answers: &Answers, splits: &[Duration], hottest: Option<&Heat>, end
         is_kept: splits.is_empty() && one_key.is_some(),
         panel: Panel {
             title: "e: one key of a table on demand".to_owned(),
-            unit: "writes a second",
-            series: vec![
-                answers.rates("writes"),
-                level("what one partition may take", f64::from(PARTITION_UNITS), end),
-            ],
+            unit: "writes per second",
+            series: vec![answers.rates("writes"), level("partition limit", f64::from(PARTITION_UNITS), end)],
             marks: marks("split", splits),
         },
     }

@@ -115,7 +115,7 @@ fn judge(reads: &Answers, periods: &Periods) -> Result<Shown, BenchError> {
         bound: format!("{RATIO_MAX} times"),
         is_kept: ratio <= RATIO_MAX,
         panel: Panel {
-            title: format!("c: {READS} reads a second beside another tenant's flood: the slowest hundredth"),
+            title: format!("c: p99 of {READS} reads per second during another tenant's flood"),
             unit: "p99, ms",
             series,
             marks: Vec::new(),

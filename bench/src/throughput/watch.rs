@@ -6,7 +6,7 @@ use evenkeel_client::Client;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-const PHASE: &str = "looking at partitions";
+const PHASE: &str = "polling partitions";
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// How often partitions are counted. Each time the catalogue and their leaders are asked.
 const COUNT_EVERY: Duration = Duration::from_millis(100);

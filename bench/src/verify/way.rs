@@ -219,7 +219,7 @@ fn meaning(request: Request, answer: Answer) -> Result<Outcome, String> {
         Err(fault) if fault.kind == FaultKind::Throttled => return Ok(Outcome::Failed),
         Err(fault) => return Err(fault.to_string()),
     };
-    let json: Value = serde_json::from_slice(&body).map_err(|error| format!("no JSON: {error}"))?;
+    let json: Value = serde_json::from_slice(&body).map_err(|error| format!("invalid JSON: {error}"))?;
     let value = |item: &Value| {
         let number = item[NUMBER]["N"].as_str().and_then(|number| number.parse().ok());
         number.map(Image::Value).ok_or_else(|| format!("such an item was never written: {item}"))

@@ -130,8 +130,8 @@ evenkeel availability --since 2h || true
 check "canaries cost less than 1 % of a core" awk -v price="$price" 'BEGIN { exit !(price < 1) }'
 check "everything that was felt has its fault" never_says "| unexplained |"
 check "every alarm fired that should have" never_says "| it should have fired |"
-check "no other alarm fired" never_says "| nobody had planned it |"
-check "nothing was lost" says "^None\. Every answer"
+check "no other alarm fired" never_says "| unexpected |"
+check "nothing was lost" says "^None\. The client history is linearizable"
 check "the game day has passed" [ "$status" = 0 ]
 
 if [ "$failed" != 0 ]; then

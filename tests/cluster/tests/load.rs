@@ -97,7 +97,7 @@ fn a_run_that_is_ended_while_items_are_put_is_reported_too() {
     let json = directory.path().join("run.json");
     // More items than anybody would wait for.
     let mut bench = start(&dev, "quic://", "1000000000", &json, &[]);
-    let mut said = wait_for(&mut bench, "items are put into");
+    let mut said = wait_for(&mut bench, " items into ");
     signal("INT", bench.id());
     let mut rest = String::new();
     said.read_to_string(&mut rest).expect("text");
@@ -153,6 +153,6 @@ fn a_rate_that_holds_is_found() {
         .output()
         .expect("the binary starts");
     let report = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && report.contains("operations a second keep the p99"), "{output:?}");
+    assert!(output.status.success() && report.contains("operations per second keep the p99"), "{output:?}");
     dev.stop();
 }

@@ -9,20 +9,20 @@ use evenkeel_host::memory::Random;
 /// What a seed has much of.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Focus {
-    /// Nothing: it has a little of everything.
+    /// A mix of all features.
     #[default]
     Mixed,
-    /// Transactions whose coordinators stop and pause, and whose messages arrive again.
+    /// Transactions with coordinator crashes, pauses and duplicated messages.
     Transactions,
-    /// An index that is made and deleted while items are written.
+    /// Index creation and deletion under writes.
     Indexes,
-    /// Partitions that are split, and new leaders.
+    /// Partition splits and leader changes.
     Splits,
-    /// Nodes that are not heard in other zones, and go on to lead for a while.
+    /// Leaders isolated from other zones.
     Zones,
-    /// Items that are written again when they are due.
+    /// Items overwritten as their TTL expires.
     Expiry,
-    /// Changes that no stream keeps. There are no transactions: the stream would tell what has become of them.
+    /// Change trimming without a stream, and without transactions, whose outcomes are checked through the stream.
     Trimming,
 }
 

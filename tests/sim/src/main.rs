@@ -22,16 +22,17 @@ use std::time::Instant;
 struct Arguments {
     #[command(flatten)]
     which: Which,
-    /// Print what happens, step by step; of a seed that fails, in the smallest run that fails like it
+    /// Print each step; a failing seed is first shrunk to the smallest run with the same failure
     #[arg(long, requires = "seed", conflicts_with_all = ["seeds", "mistakes"])]
     trace: bool,
-    /// Print all of the run, and what nodes log in it, instead of looking for a smaller one
-    #[arg(long, requires = "trace")]
+    /// Print the full run with node logs, without shrinking it
+    #[arg(long = "full", alias = "whole", requires = "trace")]
     whole: bool,
-    /// Have the cluster make a known mistake, by its number in the list of `--mistakes`
-    #[arg(long, value_name = "N", value_parser = parse_mistake, conflicts_with = "mistakes")]
+    /// Inject a known bug, by its number in `--mutants`
+    #[arg(long = "mutant", alias = "mistake")]
+    #[arg(value_name = "N", value_parser = parse_mistake, conflicts_with = "mistakes")]
     mistake: Option<&'static Row>,
-    /// Have tables do more than keep items, and a seed much of one thing
+    /// Enable indexes, streams, TTL and transactions, and concentrate on one area
     #[arg(long, conflicts_with = "mistakes")]
     focus: Option<Focus>,
 }
@@ -45,8 +46,8 @@ struct Which {
     /// Run the seeds from A, up to but not including B
     #[arg(long, value_name = "A..B", value_parser = parse_seeds)]
     seeds: Option<Range<u64>>,
-    /// List the known mistakes
-    #[arg(long)]
+    /// List the mutants (known bugs that can be injected)
+    #[arg(long = "mutants", alias = "mistakes")]
     mistakes: bool,
 }
 
@@ -111,7 +112,7 @@ fn run_traced(plan: &Plan) -> bool {
 
 fn parse_mistake(text: &str) -> Result<&'static Row, String> {
     let number: usize = text.parse().map_err(|error| format!("{error}"))?;
-    TABLE.get(number).ok_or(format!("there are {} mistakes, counted from 0", TABLE.len()))
+    TABLE.get(number).ok_or(format!("there are {} mutants, numbered from 0", TABLE.len()))
 }
 
 fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
@@ -136,26 +137,28 @@ mod tests {
     fn one_thing_is_asked_for_at_a_time() {
         for line in [
             "--seed 7",
-            "--seed 7 --trace --mistake 18",
-            "--seed 7 --trace --whole",
-            "--seeds 3..9 --mistake 0",
-            "--seed 7 --mistake 40 --focus splits",
+            "--seed 7 --trace --mutant 18",
+            "--seed 7 --trace --full",
+            "--seeds 3..9 --mutant 0",
+            "--seed 7 --mutant 40 --focus splits",
+            "--mutants",
             "--mistakes",
+            "--seed 7 --trace --whole --mistake 18",
         ] {
             assert!(is_understood(line), "{line}");
         }
         let mistakes = TABLE.len();
-        assert!(is_understood(&format!("--seed 7 --mistake {}", mistakes - 1)));
-        assert!(!is_understood(&format!("--seed 7 --mistake {mistakes}")));
+        assert!(is_understood(&format!("--seed 7 --mutant {}", mistakes - 1)));
+        assert!(!is_understood(&format!("--seed 7 --mutant {mistakes}")));
         for line in [
             "",
             "--trace",
-            "--seed 7 --whole",
-            "--mistakes --focus splits",
+            "--seed 7 --full",
+            "--mutants --focus splits",
             "--seed 7 --seeds 3..9",
             "--seeds 3..9 --trace",
-            "--mistakes --trace",
-            "--mistakes --mistake 0",
+            "--mutants --trace",
+            "--mutants --mutant 0",
             "--seeds 9..3",
             "--seeds 4..4",
             "--seeds 4",

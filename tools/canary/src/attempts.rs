@@ -145,7 +145,7 @@ fn read(answer: Answer) -> Said {
     match answer.success() {
         // What cannot be read holds no item, which is found out by whoever looks for one.
         Ok(body) => match serde_json::from_slice(&body).unwrap_or_default() {
-            part if is_partial(&part) => Said::Failed("a part of a batch was left undone".to_owned()),
+            part if is_partial(&part) => Said::Failed("a batch returned unprocessed items".to_owned()),
             whole => Said::Whole(whole),
         },
         Err(fault) if status >= 500 => Said::Failed(fault.to_string()),

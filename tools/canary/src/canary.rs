@@ -159,7 +159,7 @@ impl Canary {
             let reason = self.prepare().await.err();
             let is_prepared = reason.is_none();
             if let Some(reason) = reason.as_ref().filter(|_| self.seen().unprepared != reason) {
-                tracing::warn!("not everything is prepared yet: {reason}");
+                tracing::warn!("canary setup is not complete yet: {reason}");
             }
             self.seen().unprepared = reason;
             if is_prepared {
@@ -181,7 +181,7 @@ impl Canary {
                 under_way.spawn_local(self.clone().operate(number));
             } else {
                 let kind = Kind::of(number, self.routers.known().len());
-                self.lost(kind, format!("{UNDER_WAY_MAX} operations are under way already"));
+                self.lost(kind, format!("{UNDER_WAY_MAX} operations are already in flight"));
             }
             let pause = self.settings.borrow().canary.pause();
             next = (next + pause).max(tokio::time::Instant::now());
@@ -233,7 +233,7 @@ impl Canary {
         };
         if let Err(wrong) = answered {
             let routers: Vec<_> = attempts.iter().map(|attempt| attempt.router).collect();
-            tracing::error!(?routers, "a wrong answer: {wrong}");
+            tracing::error!(?routers, "incorrect response: {wrong}");
             self.state.numbers.borrow_mut().wrong(1);
             (noticed.wrong, noticed.last_fault) = (1, Some(wrong));
         }
@@ -298,7 +298,7 @@ impl Canary {
             Ok(()) => {}
             // Somebody has deleted it, so it is made again.
             Err(Error::TableNotFound { .. }) => self.state.unprepared.notify_one(),
-            Err(error) => tracing::debug!("how available the cluster was is not told yet: {error}"),
+            Err(error) => tracing::debug!("cannot record availability yet: {error}"),
         }
     }
 

@@ -163,10 +163,10 @@ impl CanaryConfig {
             return fault("canary.per_second", format!("must be between 1 and {PER_SECOND_MAX}"));
         }
         if let Some(watched) = self.alarms.watch.iter().find(|watched| !is_place(watched)) {
-            return fault("alarms.watch", format!("{watched:?} is no host:port"));
+            return fault("alarms.watch", format!("{watched:?} is not a host:port"));
         }
         if let Some(webhook) = self.alarms.webhook.as_ref().filter(|webhook| !is_url(webhook)) {
-            return fault("alarms.webhook", format!("{webhook:?} is no http:// or https:// URL"));
+            return fault("alarms.webhook", format!("{webhook:?} is not an http:// or https:// URL"));
         }
         if self.cluster.seeds.is_empty() {
             return fault("cluster.seeds", "must name at least one host:port".to_owned());

@@ -94,7 +94,7 @@ impl Canary {
             };
             match forget(&client, today).await {
                 Ok(()) => tidied = today,
-                Err(error) => tracing::debug!("old days are not deleted yet: {error}"),
+                Err(error) => tracing::debug!("cannot delete expired availability records yet: {error}"),
             }
         }
     }
@@ -190,7 +190,7 @@ impl Looks {
         if let Some(client) = &client
             && let Err(error) = self.note(canary, client, &said, is_on_duty, now_s).await
         {
-            tracing::debug!("the cluster does not know yet what has happened: {error}");
+            tracing::debug!("cannot record events in the cluster yet: {error}");
         }
     }
 
@@ -240,7 +240,7 @@ fn tell(canary: &Canary, settings: &CanaryConfig, call: &Call, cause: Option<&st
     let (name, summary) = (call.lasting.alarm.name, call.summary());
     match call.until_s {
         None => tracing::warn!(cause, "{name}: {summary}"),
-        Some(_) => tracing::warn!("{name} is over: {summary}"),
+        Some(_) => tracing::warn!("{name} is resolved: {summary}"),
     }
     if !call.is_repeated {
         let text = noted(&format!("{name}: {summary}"), &seen_from(canary.name()));
@@ -270,7 +270,7 @@ async fn cause(
     let mut known = Vec::new();
     if let Some(client) = client {
         let planned = client.planned_now(now_s).await.unwrap_or_default();
-        known.extend(planned.iter().map(|event| format!("goes on: {}", event.text)));
+        known.extend(planned.iter().map(|event| format!("in progress: {}", event.text)));
     }
     if let Some(state) = state {
         known.extend(lacking(client, &state.endangered).await);
@@ -287,14 +287,14 @@ async fn cause(
 /// told their names.
 async fn lacking(client: Option<&Client>, endangered: &[EndangeredPartition]) -> Option<String> {
     let EndangeredPartition { partition, copies, voters, .. } = endangered.first()?;
-    let mut told = format!("partition {partition} has {copies} whole copies and {voters} voters");
+    let mut told = format!("partition {partition} has {copies} in-sync replicas and {voters} voters");
     let partitions: Vec<PartitionId> = endangered.iter().map(|one| one.partition).collect();
     if let Some(client) = client
         && let Ok(Ok(tables)) = timeout(ANSWERED_WITHIN, client.tables_of(&partitions)).await
         && !tables.is_empty()
     {
         let tables: Vec<String> = tables.into_iter().collect();
-        told = format!("copies are missing in {}; {told}", tables.join(", "));
+        told = format!("replicas are missing in {}; {told}", tables.join(", "));
     }
     Some(told)
 }
@@ -385,9 +385,9 @@ mod tests {
         partitions.retain(|partition| *partition != PartitionId::CATALOGUE);
         let lost = |partition| EndangeredPartition { partition, copies: 0, voters: 1, lost: Vec::new() };
         let endangered: Vec<_> = partitions.iter().copied().map(lost).collect();
-        let worst = format!("partition {} has 0 whole copies and 1 voters", partitions[0]);
+        let worst = format!("partition {} has 0 in-sync replicas and 1 voters", partitions[0]);
         assert_eq!(lacking(None, &endangered).await, Some(worst.clone()));
-        let named = format!("copies are missing in orders, voyages; {worst}");
+        let named = format!("replicas are missing in orders, voyages; {worst}");
         assert_eq!(lacking(Some(&client), &endangered).await, Some(named));
     }
 

@@ -24,7 +24,7 @@ impl Canary {
     pub async fn prepare(&self) -> Result<(), String> {
         match timeout(PREPARED_WITHIN, self.prepare_all()).await {
             Ok(prepared) => prepared.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("the cluster has not done it within {PREPARED_WITHIN:?}")),
+            Err(_) => Err(format!("timed out after {PREPARED_WITHIN:?} waiting for the cluster")),
         }
     }
 

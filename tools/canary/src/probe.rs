@@ -186,7 +186,7 @@ impl Notes {
             };
             if !is_right {
                 let (holds, found) = (shown(item.holds.flatten()), shown(found));
-                checked = Err(format!("{:?} of {name} found {found}, but it holds {holds}", question.kind));
+                checked = Err(format!("{:?} of {name} returned {found}, expected {holds}", question.kind));
             }
             if question.kind != Kind::GetAny {
                 item.holds = Some(found);
@@ -256,7 +256,7 @@ mod tests {
         read(Kind::GetAny, &json!({}), now).unwrap();
         read(Kind::GetAny, &holding(103), now).unwrap_err();
         let wrong = read(Kind::Get, &holding(101), now).unwrap_err();
-        assert_eq!(wrong, "Get of db1-63 found 101, but it holds 102");
+        assert_eq!(wrong, "Get of db1-63 returned 101, expected 102");
         read(Kind::Get, &holding(7), now).unwrap();
         read(Kind::Get, &json!({}), later).unwrap_err();
         read(Kind::Get, &holding(7), later).unwrap_err();
@@ -300,7 +300,7 @@ mod tests {
         };
         read((0..4).map(row).collect()).unwrap();
         let missing = read((0..3).map(row).collect()).unwrap_err();
-        assert_eq!(missing, "GetBatch of db1-3 found nothing, but it holds 1");
+        assert_eq!(missing, "GetBatch of db1-3 returned nothing, expected 1");
         assert!(is_partial(&json!({ "UnprocessedKeys": { CANARY_TABLE: {} } })));
         assert!(!is_partial(&json!({ "UnprocessedKeys": {}, "Responses": {} })));
     }

@@ -93,7 +93,7 @@ pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(at("canary"))?;
     let (live, settings) = watch::channel(config.clone());
     let (stop, stopped) = oneshot::channel();
-    let unprepared = Some("it has not reached the cluster yet".to_owned());
+    let unprepared = Some("not connected to the cluster yet".to_owned());
     let seen = Arc::new(Mutex::new(Seen { recent: Recent::default(), unprepared }));
     let pulse = Arc::new(Pulse::new("canary", 1, Instant::now()));
     let name = config.canary.name.clone().unwrap_or_else(host_name);

@@ -123,7 +123,7 @@ impl Routers {
         for (name, authority) in authorities.iter().enumerate() {
             match lookup_host(authority).await {
                 Ok(found) => self.take(name, found.collect()),
-                Err(error) => tracing::warn!("{authority} leads to no router: {error}"),
+                Err(error) => tracing::warn!("cannot resolve router address {authority}: {error}"),
             }
         }
     }

@@ -34,7 +34,7 @@ impl Untold {
         };
         let row = |line: &str| {
             let read = serde_json::from_str::<WindowRow>(line);
-            read.inspect_err(|error| tracing::warn!("a window that was not told cannot be read: {error}"))
+            read.inspect_err(|error| tracing::warn!("cannot read a buffered availability window: {error}"))
                 .ok()
         };
         let left = found.lines().filter_map(row).collect();
@@ -96,7 +96,9 @@ impl Untold {
         let beside = file.with_extension("new");
         match fs::write(&beside, &text).and_then(|()| fs::rename(&beside, file)) {
             Ok(()) => *self.written.borrow_mut() = text,
-            Err(error) => tracing::warn!("{}: {error}; windows wait in memory only", file.display()),
+            Err(error) => {
+                tracing::warn!("{}: {error}; availability counts are buffered in memory only", file.display())
+            }
         }
     }
 }

@@ -57,7 +57,7 @@ impl Watched {
                 Ok(samples) => seen.push(samples.labelled(&labels)),
                 Err(reason) => {
                     if were_silent.get(place) != Some(&reason) {
-                        tracing::warn!("{place} shows no metrics: {reason}");
+                        tracing::warn!("cannot scrape metrics from {place}: {reason}");
                     }
                     self.silent.insert(place.clone(), reason);
                 }
@@ -68,7 +68,7 @@ impl Watched {
 
     /// Which endpoints have shown nothing when they were asked last, and why.
     pub fn silent(&self) -> impl Iterator<Item = String> {
-        self.silent.iter().map(|(place, reason)| format!("{place} shows no metrics: {reason}"))
+        self.silent.iter().map(|(place, reason)| format!("cannot scrape metrics from {place}: {reason}"))
     }
 }
 
@@ -91,7 +91,8 @@ async fn scrape(place: &str, settings: &AlarmsSection) -> Result<Samples, String
         (status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), said) => {
             let refusal = web::refusal(status, &said);
             Err(format!(
-                "{refusal}; `alarms.pass_file` must name a file with `name:pass` of a user who may look"
+                "{refusal}; `alarms.pass_file` must name a file with `name:password` of a user with read \
+                 permission on all tables"
             ))
         }
         (status, said) => Err(web::refusal(status, &said)),
@@ -175,8 +176,8 @@ mod tests {
         let place = listener.local_addr().unwrap().to_string();
         let settings = AlarmsSection { watch: vec![place.clone()], ..AlarmsSection::default() };
         let refused = format!(
-            "{place} shows no metrics: it answers with status 401 Unauthorized: who are you?; `alarms.pass_file` must name \
-             a file with `name:pass` of a user who may look"
+            "cannot scrape metrics from {place}: HTTP status 401 Unauthorized: who are you?; `alarms.pass_file` must name \
+             a file with `name:password` of a user with read permission on all tables"
         );
         let mut watched = Watched::default();
         for (status, text, expected) in

@@ -65,7 +65,7 @@ async fn exchange(
 pub fn refusal(status: StatusCode, said: &[u8]) -> String {
     let said = String::from_utf8_lossy(said);
     let said = said.chars().filter(|character| !character.is_control()).take(SAID_CHARACTERS_MAX);
-    let told = [format!("it answers with status {status}"), said.collect()];
+    let told = [format!("HTTP status {status}"), said.collect()];
     told.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(": ")
 }
 

@@ -224,6 +224,7 @@ fn old_names_parse_like_their_replacements() {
         ),
         ("user pass ann", "user password ann"),
         ("table expiry t until", "table ttl t until"),
+        ("bench throughput --price --against p", "bench throughput --overhead --against p"),
     ] {
         assert_eq!(parsed(old), parsed(new));
     }

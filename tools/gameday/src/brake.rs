@@ -30,10 +30,10 @@ impl Brake {
     /// Which one does not.
     pub fn check(&self) -> Result<(), String> {
         if !(0.0..=100.0).contains(&self.lost) {
-            return Err("brake.lost must be between 0 and 100 per cent".to_owned());
+            return Err("abort.lost must be between 0 and 100 percent".to_owned());
         }
         if !(1..=SECONDS_MAX).contains(&self.seconds) {
-            return Err(format!("brake.seconds must be between 1 and {SECONDS_MAX}"));
+            return Err(format!("abort.seconds must be between 1 and {SECONDS_MAX}"));
         }
         Ok(())
     }
@@ -49,7 +49,7 @@ impl Brake {
         let is_too_much = lost > 0 && f64::from(lost) * 100.0 > self.lost * f64::from(all);
         is_too_much.then(|| {
             let error = felt.iter().rev().find_map(|one| one.error.as_deref()).unwrap_or_default();
-            format!("clients lost {lost} of {all} requests in {} s, the last one by: {error}", self.seconds)
+            format!("{lost} of {all} client requests failed in {} s; last error: {error}", self.seconds)
         })
     }
 }
@@ -75,7 +75,7 @@ mod tests {
         all.push(felt(100, true));
         assert_eq!(pulled(&all), None, "1 of 11 is less than 10 %");
         all.push(felt(100, true));
-        let reason = "clients lost 2 of 12 requests in 10 s, the last one by: busy";
+        let reason = "2 of 12 client requests failed in 10 s; last error: busy";
         assert_eq!(pulled(&all).as_deref(), Some(reason));
         assert_eq!(pulled(&[]), None);
         let none = Brake { lost: 0.0, seconds: 10 };

@@ -100,7 +100,7 @@ impl<'a> Course<'a> {
             begun: Vec::new(),
             seen: Seen { began_s, ..Seen::default() },
         };
-        course.say("it begins");
+        course.say("game day started");
         course.tell(began_s, None, None).await;
         course
     }
@@ -125,7 +125,7 @@ impl<'a> Course<'a> {
         let event = EventRow::new(EventKind::Gameday, from_s, until_s, &text);
         let told = self.client().within(EVENT_TOLD_WITHIN).tell_event(&event).await;
         if let Err(error) = told {
-            self.say(&format!("the cluster does not note {text:?}: {error}"));
+            self.say(&format!("cannot record event {text:?}: {error}"));
         }
     }
 
@@ -141,7 +141,7 @@ impl<'a> Course<'a> {
         loop {
             tokio::select! {
                 () = sleep(TICK) => {}
-                () = interrupted() => return Some("somebody stopped it".to_owned()),
+                () = interrupted() => return Some("interrupted".to_owned()),
             }
             if let Some(reason) = self.wrong() {
                 return Some(reason);
@@ -159,10 +159,10 @@ impl<'a> Course<'a> {
     fn wrong(&self) -> Option<String> {
         let noticed = self.canary.noticed(Duration::from_secs(self.day.plan.brake.seconds.into()));
         if noticed.wrong > 0 {
-            return Some("the canary got an answer that no correct store gives".to_owned());
+            return Some("the canary got an incorrect response".to_owned());
         }
         if let Some(answer) = self.record.wrong.borrow().first() {
-            return Some(format!("a client got an answer that makes no sense: {answer}"));
+            return Some(format!("a client got an invalid response: {answer}"));
         }
         self.day.plan.brake.pulled_by(&self.record.felt.borrow(), self.clock.now())
     }
@@ -184,7 +184,7 @@ impl<'a> Course<'a> {
             self.begun[at].ended = Some(self.clock.now());
             self.set_load();
             undone.map_err(|error| format!("{} cannot be undone: {error}", fault.text))?;
-            self.say(&format!("over: {}", fault.text));
+            self.say(&format!("ended: {}", fault.text));
             self.tell_end(&self.begun[at]).await;
         }
         let due = self.waiting.iter().position(|number| {
@@ -211,7 +211,7 @@ impl<'a> Course<'a> {
         let due = (from + fault.lasts).min(self.day.plan.lasts);
         let lasts = due.saturating_sub(from);
         if lasts < fault.lasts / 2 {
-            self.trouble(format!("{}: left out, because the cluster was not whole in time", fault.text));
+            self.trouble(format!("{}: skipped, because the cluster did not recover in time", fault.text));
             return Ok(());
         }
         self.say(&fault.text);
@@ -219,7 +219,7 @@ impl<'a> Course<'a> {
         self.begun.push(Begun { number, from, due, ended: None });
         self.set_load();
         let begun = self.faults.begin(number, &self.steps[number], lasts + GRACE).await;
-        begun.map_err(|error| format!("{} cannot begin: {error}", fault.text))
+        begun.map_err(|error| format!("cannot inject {}: {error}", fault.text))
     }
 
     /// Has the clients ask as much as the plan says for this moment.

@@ -33,10 +33,10 @@ pub struct Day {
 #[derive(Debug, thiserror::Error)]
 pub enum GamedayError {
     /// Something stands in its way.
-    #[error("nothing was done: {0}")]
+    #[error("no fault was injected: {0}")]
     Refused(String),
     /// Somebody did not wait until everything was undone.
-    #[error("this still lasts:\n{}", .0.join("\n"))]
+    #[error("these faults are still active:\n{}", .0.join("\n"))]
     Abandoned(Vec<String>),
     /// The report cannot be written.
     #[error("the report cannot be written to {}: {reason}", directory.display())]
@@ -47,7 +47,7 @@ pub enum GamedayError {
         reason: String,
     },
     /// Something was found.
-    #[error("the game day has not passed, for {count} {}", if *.count == 1 { "reason" } else { "reasons" })]
+    #[error("the game day failed, for {count} {}", if *.count == 1 { "reason" } else { "reasons" })]
     NotPassed {
         /// How many findings there are.
         count: usize,
@@ -74,14 +74,14 @@ pub async fn run(
         let steps = day.plan.faults.iter().map(of_fault).collect::<Result<Vec<_>, String>>()?;
         Ok::<_, String>((Ground::survey(day, &addresses, began_s).await?, steps))
     };
-    say("looking whether everything is well, which takes a minute at most");
+    say("checking cluster health (up to one minute)");
     let (ground, steps) = tokio::select! {
         prepared = prepare => prepared.map_err(GamedayError::Refused)?,
-        () = interrupted() => return Err(GamedayError::Refused("it was told to stop".to_owned())),
+        () = interrupted() => return Err(GamedayError::Refused("interrupted".to_owned())),
     };
     let mut course = Course::begin(day, ground, steps, say).await;
     if let Some(reason) = course.go_on(&mut interrupted).await {
-        course.trouble(format!("the brake was pulled: {reason}"));
+        course.trouble(format!("aborted: {reason}"));
     }
     tokio::select! {
         () = course.undo_all() => {}
@@ -92,7 +92,7 @@ pub async fn run(
         () = interrupted() => true,
     };
     if is_left {
-        course.trouble("it was told to stop before everything was whole again and read".to_owned());
+        course.trouble("interrupted before recovery and verification finished".to_owned());
     }
     let seen = course.end().await;
     let report = Report::new(&seen, ALARMS).map_err(|error| unwritten(error.to_string()))?;

@@ -112,9 +112,9 @@ impl Faults {
                 // Dates have no seconds.
                 let until = date(until_unix_ms + 59_999);
                 let now = self.fleet.line(machine, undo, None).unwrap_or_else(|_| undo.clone());
-                format!("{} until {until}, or now by: {now}", machine.host)
+                format!("{} until {until}; to undo it now: {now}", machine.host)
             }
-            Way::Here(machine, undo) => format!("{} until somebody runs here: {undo}", machine.host),
+            Way::Here(machine, undo) => format!("{} until you run this locally: {undo}", machine.host),
         };
         self.lasting.iter().map(line).collect()
     }
@@ -219,8 +219,8 @@ mod tests {
             faults.lasting.push(Lasting { fault: 0, way: Rc::new(way), until_unix_ms: 60_001 });
         }
         let still = [
-            "db1 until 1970-01-01 00:02 UTC, or now by: sh -c heal",
-            "db1 until somebody runs here: wake db1",
+            "db1 until 1970-01-01 00:02 UTC; to undo it now: sh -c heal",
+            "db1 until you run this locally: wake db1",
         ];
         assert_eq!(faults.still(), still);
     }

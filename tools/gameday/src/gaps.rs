@@ -91,7 +91,7 @@ impl fmt::Display for Gaps {
         let mean = sum as f64 / seconds.len() as f64;
         writeln!(
             f,
-            "writes a second over {} s: min {min}, mean {mean:.1}; {zero} seconds without any ({:.2} %)",
+            "writes per second over {} s: min {min}, mean {mean:.1}; {zero} seconds without any ({:.2} %)",
             seconds.len(),
             100.0 * zero as f64 / seconds.len() as f64
         )?;

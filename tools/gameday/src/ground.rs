@@ -62,8 +62,7 @@ impl Ground {
         let client = &clients[0];
         let state = client.cluster_state().await.map_err(said)?;
         if !is_whole(&state) {
-            let reason =
-                "some partitions lack whole copies, as `evenkeel status` tells: wait until all have three";
+            let reason = "some partitions are under-replicated: wait until `evenkeel status` shows three copies for all";
             return Err(reason.to_owned());
         }
         if let Some(event) = client.planned_now(now_s).await.map_err(said)?.pop() {
@@ -71,7 +70,7 @@ impl Ground {
             let forget = format!("evenkeel delete {TABLE} {day} '{at}'");
             let since = date(from_s * 1000);
             return Err(format!(
-                "since {since} this goes on: {text}. If it does not, forget it by `{forget}`"
+                "in progress since {since}: {text}. If this record is stale, delete it with `{forget}`"
             ));
         }
         refuse_remains(client).await?;
@@ -96,7 +95,7 @@ async fn connect(day: &Day) -> Result<Vec<Client>, String> {
     let planned = day.plan.cluster;
     if let Some(other) = config.cluster.filter(|id| *id != planned) {
         return Err(format!(
-            "the plan is for cluster {planned}, and {} leads to {other}",
+            "the plan is for cluster {planned}, but {} connects to {other}",
             day.client.display()
         ));
     }
@@ -110,7 +109,7 @@ async fn refuse_remains(client: &Client) -> Result<(), String> {
         Err(Error::TableNotFound { .. }) => Ok(()),
         Ok(row) if row.status == TableStatus::Deleting => Ok(()),
         Ok(_) => Err(format!(
-            "table {GAMEDAY_TABLE} is there from a day that went wrong; when nobody needs it any more: \
+            "table {GAMEDAY_TABLE} is left over from a failed game day; once you no longer need it, run \
              `evenkeel table delete {GAMEDAY_TABLE}`"
         )),
         Err(error) => Err(error.to_string()),
@@ -150,7 +149,7 @@ async fn routers(
         }
     }
     if routers.is_empty() {
-        return Err("no router is known: name one by --endpoint".to_owned());
+        return Err("no router is known: give one with --endpoint".to_owned());
     }
     for (address, router) in &routers {
         await_answer(router).await.map_err(|fault| format!("the router at {address}: {fault}"))?;
@@ -197,8 +196,9 @@ async fn await_well(canary: &CanaryHandle) -> Result<(), String> {
             return Ok(());
         }
         if clock.now() > WELL_WITHIN {
-            let reason = health.err().or(noticed.last_fault).unwrap_or_else(|| "it is slow".to_owned());
-            return Err(format!("a canary is not well, so applications are not either: {reason}"));
+            let reason =
+                health.err().or(noticed.last_fault).unwrap_or_else(|| "responses are slow".to_owned());
+            return Err(format!("the canary already fails before any fault: {reason}"));
         }
     }
 }

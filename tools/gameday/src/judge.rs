@@ -39,8 +39,7 @@ pub fn judge(history: &History) -> Vec<Violation> {
             found.push(Violation { what: explanation.to_string(), key: explanation.key.clone() });
         }
         Verdict::Undecided { keys } => {
-            let what =
-                "it is not known whether it is linearizable: the search took too many steps".to_owned();
+            let what = "linearizability is undecided: the search exceeded its step limit".to_owned();
             found.extend(keys.first().map(|key| Violation { what, key: key.to_string() }));
         }
     }

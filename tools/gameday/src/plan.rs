@@ -119,7 +119,7 @@ struct PlanFile {
     load: u32,
     seed: Option<u64>,
     kinds: Option<Vec<What>>,
-    #[serde(default)]
+    #[serde(default, rename = "abort", alias = "brake")]
     brake: Brake,
     #[serde(default)]
     faults: Vec<FaultEntry>,
@@ -162,11 +162,13 @@ impl Plan {
         let lasts = Duration::from_secs(60 * u64::from(file.minutes));
         match file.seed {
             Some(_) if !file.faults.is_empty() => {
-                return Err("seed draws the faults, so there can be no [[faults]]".to_owned());
+                return Err("seed generates random faults and cannot be combined with [[faults]]".to_owned());
             }
             Some(seed) => file.faults = drawn(seed, lasts, &file, machines, alarms)?,
-            None if file.kinds.is_some() => return Err("kinds are for a seed, which is missing".to_owned()),
-            None if file.faults.is_empty() => return Err("it has neither [[faults]] nor a seed".to_owned()),
+            None if file.kinds.is_some() => return Err("kinds requires a seed".to_owned()),
+            None if file.faults.is_empty() => {
+                return Err("the plan has neither [[faults]] nor a seed".to_owned());
+            }
             None => {}
         }
         if file.faults.len() > FAULTS_MAX {
@@ -193,26 +195,29 @@ impl Plan {
     fn check(&self) -> Result<(), String> {
         let most = self.load_max();
         if self.load == 0 || most > LOAD_MAX {
-            return Err(format!("load must be between 1 and {LOAD_MAX}, with what faults add; it is {most}"));
+            return Err(format!(
+                "load must be between 1 and {LOAD_MAX}, including load added by faults; it is {most}"
+            ));
         }
         let more = self.faults.iter().map(|fault| u64::from(fault.per_second) * fault.lasts.as_secs());
         if u64::from(self.load) * self.lasts.as_secs() + more.sum::<u64>() > REQUESTS_MAX {
-            return Err(format!(
-                "these are more than {REQUESTS_MAX} requests: choose a lower load or less time"
-            ));
+            return Err(format!("the plan sends more than {REQUESTS_MAX} requests: lower load or minutes"));
         }
         for (at, fault) in self.faults.iter().enumerate() {
             if fault.at + fault.lasts > self.lasts {
-                return Err(format!("{}: it lasts longer than the day", fault.text));
+                return Err(format!("{}: lasts beyond the end of the game day", fault.text));
             }
             let before = self.faults[..at].iter().filter(|other| other.at + other.lasts > fault.at);
             for other in before.filter(|other| !other.machines.is_empty() && !fault.machines.is_empty()) {
                 let Fault { text, .. } = fault;
                 if other.zone() != fault.zone() {
-                    return Err(format!("{text}: {} still lasts then, in another zone", other.text));
+                    return Err(format!("{text}: overlaps with {} in another zone", other.text));
                 }
                 if other.what == fault.what {
-                    return Err(format!("{text}: {} still lasts then, and one would end both", other.text));
+                    return Err(format!(
+                        "{text}: overlaps with {}, and undoing one would undo both",
+                        other.text
+                    ));
                 }
             }
         }
@@ -243,10 +248,10 @@ impl FaultEntry {
                 let named = machines.iter().filter(|machine| machine.host == host);
                 (named.cloned().collect(), format!("{what} {host}"))
             }
-            _ => return Err(format!("{what}: name a zone or a host, and nothing of load")),
+            _ => return Err(format!("{what}: give either a zone or a host, and no per_second")),
         };
         if chosen.is_empty() && what != What::Load {
-            return Err(format!("{text}: the list of machines has none there"));
+            return Err(format!("{text}: no match in the machine list"));
         }
         if what == What::Cut && chosen.len() == machines.len() {
             return Err(format!("{text}: there is no other machine"));
@@ -270,7 +275,7 @@ fn drawn(
 ) -> Result<Vec<FaultEntry>, String> {
     let kinds = file.kinds.as_deref().unwrap_or(&[What::Kill, What::Pause, What::Cut]);
     if kinds.is_empty() || machines.is_empty() {
-        return Err("there is nothing to draw from: kinds or machines are missing".to_owned());
+        return Err("cannot generate random faults: kinds or machines are missing".to_owned());
     }
     let mut random = Random::from_seed(seed);
     let mut between = |(least, most): (u64, u64)| least + random.below(most - least + 1);
@@ -296,7 +301,7 @@ fn drawn(
         at += lasts + Duration::from_secs(between(DRAWN_PAUSE_S));
     }
     if faults.is_empty() {
-        return Err("the day is too short for a fault that a seed draws".to_owned());
+        return Err("the game day is too short for a random fault; raise minutes".to_owned());
     }
     Ok(faults)
 }
@@ -367,24 +372,22 @@ mod tests {
             GOOD.replacen(from, to, 1)
         };
         let cases = [
-            (instead("minutes = 60", "minutes = 25"), "it lasts longer than the day"),
+            (instead("minutes = 60", "minutes = 25"), "lasts beyond the end of the game day"),
             (instead("minutes = 60", "minutes = 0"), "minutes must be between"),
             (instead("89abcdef", "89abcde"), "is not an id of 32"),
             (instead("load = 100", "load = 950"), "load must be between 1 and 1000"),
             (instead("load = 100", "load = 900"), "more than 3000000 requests"),
-            (instead("zone = \"b\"", "zone = \"x\""), "cut off zone x: the list of machines has none there"),
-            (instead("zone = \"b\"", ""), "name a zone or a host"),
+            (instead("zone = \"b\"", "zone = \"x\""), "cut off zone x: no match in the machine list"),
+            (instead("zone = \"b\"", ""), "give either a zone or a host"),
             (instead("EvenkeelDown", "EvenkeelUp"), "there is no alarm EvenkeelUp"),
-            (instead("\"10m\"", "\"soon\""), "\"soon\" is no time"),
+            (instead("\"10m\"", "\"soon\""), "\"soon\" is not a duration"),
             (instead("\"cut\"", "\"flood\""), "unknown variant `flood`"),
-            (instead("load = 100", "load = 100\nseed = 7"), "seed draws the faults"),
-            (instead("load = 100", "load = 100\nkinds = []"), "kinds are for a seed"),
-            (instead("load = 100", "load = 100\nbrake.lost = 101"), "brake.lost"),
-            (
-                and("at = \"19m\"\nwhat = \"kill\"\nhost = \"db1\""),
-                "kill db1: cut off zone b still lasts then",
-            ),
-            (and("at = \"19m\"\nwhat = \"cut\"\nhost = \"db5\""), "one would end both"),
+            (instead("load = 100", "load = 100\nseed = 7"), "cannot be combined with [[faults]]"),
+            (instead("load = 100", "load = 100\nkinds = []"), "kinds requires a seed"),
+            (instead("load = 100", "load = 100\nbrake.lost = 101"), "abort.lost must be"),
+            (instead("load = 100", "load = 100\nabort.lost = 101"), "abort.lost must be"),
+            (and("at = \"19m\"\nwhat = \"kill\"\nhost = \"db1\""), "kill db1: overlaps with cut off zone b"),
+            (and("at = \"19m\"\nwhat = \"cut\"\nhost = \"db5\""), "undoing one would undo both"),
             (and("at = \"40m\"\nwhat = \"load\"\nzone = \"b\""), "load takes per_second"),
         ];
         for (text, reason) in cases {

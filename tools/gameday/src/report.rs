@@ -85,10 +85,10 @@ impl Report {
         let mut findings = [&seen.troubles[..], &seen.violations].concat();
         let unexplained = differences.iter().filter(|one| one.because.is_none());
         findings.extend(unexplained.map(|one| {
-            format!("at {} some felt what others did not, and no fault explains it", shown(one.from))
+            format!("at {} only some observers saw failures, and no fault explains it", shown(one.from))
         }));
         findings.extend(judged.iter().filter_map(|Judged { name, verdict, .. }| match verdict {
-            Verdict::Superfluous => Some(format!("{name} fired, which nobody had planned")),
+            Verdict::Superfluous => Some(format!("{name} fired unexpectedly")),
             Verdict::Missing => Some(format!("{name} should have fired")),
             Verdict::Planned | Verdict::TooShort => None,
         }));
@@ -122,9 +122,9 @@ impl Report {
     /// Whether it has passed, and why not.
     fn verdict(&self) -> Vec<String> {
         let head = match self.findings.len() {
-            0 => "Passed: nothing was lost, and everything that was noticed has its fault.".to_owned(),
-            1 => "Not passed, for one reason:".to_owned(),
-            count => format!("Not passed, for {count} reasons:"),
+            0 => "Passed: no data was lost, and injected faults explain everything observed.".to_owned(),
+            1 => "Failed, for one reason:".to_owned(),
+            count => format!("Failed, for {count} reasons:"),
         };
         [head].into_iter().chain(self.findings.iter().map(|finding| format!("- {finding}"))).collect()
     }
@@ -154,7 +154,7 @@ fn requests(seen: &Seen) -> Part {
     Part {
         title: "Requests",
         text: format!(
-            "Routers count single attempts, which SDKs repeat. All others count whole operations.{gaps}"
+            "Routers count single attempts, which SDKs retry. All others count operations including retries.{gaps}"
         ),
         head: vec!["who", "requests", "answered", "failed", "slowest"],
         rows: Observer::ALL.iter().map(row).collect(),
@@ -173,7 +173,7 @@ fn faults(seen: &Seen) -> Part {
                 let who: Vec<String> = who.iter().map(Observer::to_string).collect();
                 format!("{}, within {} s", who.join(" and "), after.as_secs())
             }
-            None => "nobody".to_owned(),
+            None => "not detected".to_owned(),
         };
         let whole = match fault.whole {
             Some(whole) => format!("{} s after its end", (whole - fault.until).as_secs()),
@@ -185,8 +185,8 @@ fn faults(seen: &Seen) -> Part {
     };
     Part {
         title: "Faults",
-        text: "With the requests that failed until a minute after each of them.".to_owned(),
-        head: [&["from", "to", "what"][..], &WHO, &["noticed first by", "all copies"]].concat(),
+        text: "Failed requests are counted until one minute after each fault ends.".to_owned(),
+        head: [&["from", "to", "what"][..], &WHO, &["first detected by", "fully replicated"]].concat(),
         rows: seen.happened.iter().map(row).collect(),
     }
 }
@@ -202,8 +202,8 @@ fn table_of_differences(seen: &Seen, differences: &[differences::Difference]) ->
     };
     Part {
         title: "Differences",
-        text: "Times in which requests of some failed, and those of others did not.".to_owned(),
-        head: [&["from", "to"][..], &WHO, &["because of"]].concat(),
+        text: "Periods in which only some observers saw failures.".to_owned(),
+        head: [&["from", "to"][..], &WHO, &["cause"]].concat(),
         rows: differences.iter().map(row).collect(),
     }
 }
@@ -212,7 +212,7 @@ fn table_of_alarms(seen: &Seen, judged: &[Judged]) -> Part {
     let row = |Judged { name, at, fault, verdict }: &Judged| {
         let verdict = match verdict {
             Verdict::Planned => "as planned",
-            Verdict::Superfluous => "nobody had planned it",
+            Verdict::Superfluous => "unexpected",
             Verdict::Missing => "it should have fired",
             Verdict::TooShort => "the fault was too short for it",
         };
@@ -221,7 +221,8 @@ fn table_of_alarms(seen: &Seen, judged: &[Judged]) -> Part {
     };
     Part {
         title: "Alarms",
-        text: "Those that fired, since when they had a reason, and those that should have.".to_owned(),
+        text: "Alarms that fired, with the time their condition began, and alarms that were expected."
+            .to_owned(),
         head: vec!["alarm", "since", "fault", "judged"],
         rows: judged.iter().map(row).collect(),
     }
@@ -230,13 +231,10 @@ fn table_of_alarms(seen: &Seen, judged: &[Judged]) -> Part {
 fn violations(seen: &Seen) -> Part {
     let text = match seen.violations.is_empty() {
         true => format!(
-            "None. Every answer that clients got can be explained by one order of all writes, and {} keys hold what was \
-             written last.",
+            "None. The client history is linearizable, and {} keys hold their last written value.",
             seen.keys
         ),
-        false => {
-            "These answers are wrong, whatever happened. The whole history is in history.jsonl.".to_owned()
-        }
+        false => "These responses violate consistency. The full history is in history.jsonl.".to_owned(),
     };
     let rows = seen.violations.iter().map(|violation| vec![violation.clone()]).collect();
     Part { title: "Lost writes and violations", text, head: vec!["what"], rows }
@@ -256,8 +254,8 @@ fn picture(seen: &Seen) -> Result<String, BenchError> {
     let (answered, slowest) = (series(Share::answered), series(slowest_ms));
     let panel = |title, unit, scale, series| Timeline { title, unit, scale, series, marks: &[] };
     let panels = [
-        panel("requests that were answered", "%", Scale::Linear, &answered[..]),
-        panel("the slowest of ten seconds", "ms", Scale::Logarithmic, &slowest[..]),
+        panel("successful requests", "%", Scale::Linear, &answered[..]),
+        panel("maximum latency per 10 s", "ms", Scale::Logarithmic, &slowest[..]),
     ];
     let span = |fault: &Happened| Span {
         from_seconds: fault.from.as_secs_f64(),
@@ -306,7 +304,7 @@ mod tests {
             "| the routers | 5952 | 99.7984 % | 12 | 1.00 s |\n",
             "| 02:00 | 04:00 | cut off zone <b> | 0 | 0 | 0 | 12 | the routers, within 10 s | 0 s after its end |\n",
             "| 02:00 | 04:00 | 0 | 0 | 0 | 12 | cut off zone <b> |\n",
-            "and 7 keys hold what was written last.",
+            "and 7 keys hold their last written value.",
         ] {
             assert!(text.contains(line), "{line:?} is not in {text}");
         }
@@ -323,8 +321,8 @@ mod tests {
         let expected = [
             "the brake was pulled",
             "key \"a\": lost",
-            "at 06:40 some felt what others did not, and no fault explains it",
-            "Down fired, which nobody had planned",
+            "at 06:40 only some observers saw failures, and no fault explains it",
+            "Down fired unexpectedly",
         ];
         assert_eq!(report.findings, expected);
         assert!(

@@ -39,7 +39,7 @@ impl Addresses {
             // A socket can only have an address of its machine.
             if found.iter().any(|address| UdpSocket::bind((*address, 0)).is_ok()) {
                 return Err(format!(
-                    "{host} is this machine: start game days from one that is no part of them"
+                    "{host} is this machine: run the game day from a machine that it does not target"
                 ));
             }
             addresses.insert(host.clone(), found);

@@ -366,7 +366,7 @@ impl Way for Native {
                 }
             }
             Request::PutIf { .. } | Request::Increment { .. } => {
-                Err(Failure::Wrong("native clients do not ask this".to_owned()))
+                Err(Failure::Wrong("native clients do not support this request".to_owned()))
             }
         }
     }

@@ -85,13 +85,13 @@ pub enum FleetError {
         reason: String,
     },
     /// Nobody has said how to do this.
-    #[error("the list of machines has no `{name}` among its commands")]
+    #[error("the machine list has no `{name}` in [commands]")]
     NoCommand {
         /// The name of the command.
         name: &'static str,
     },
     /// A value cannot be part of a command.
-    #[error("{host}: a command names {name}, which is {value:?}; only {PLAIN} can be part of one")]
+    #[error("{host}: a command uses {name}, which is {value:?}; only {PLAIN} are allowed")]
     Value {
         /// The machine.
         host: String,
@@ -124,14 +124,16 @@ fn plain<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     let text = String::deserialize(from)?;
     match is_plain(&text) {
         true => Ok(text),
-        false => Err(D::Error::custom(format!("{text:?} must be of {PLAIN}, since commands name it"))),
+        false => Err(D::Error::custom(format!("{text:?} is used in commands and may contain only {PLAIN}"))),
     }
 }
 
 fn plain_list<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     let texts = Vec::<String>::deserialize(from)?;
     match texts.iter().find(|text| !is_plain(text)) {
-        Some(text) => Err(D::Error::custom(format!("{text:?} must be of {PLAIN}, since commands name it"))),
+        Some(text) => {
+            Err(D::Error::custom(format!("{text:?} is used in commands and may contain only {PLAIN}")))
+        }
         None if texts.is_empty() => Err(D::Error::custom("must name a service")),
         None => Ok(texts),
     }
@@ -176,8 +178,8 @@ impl Fleet {
         let mut hosts = HashSet::new();
         match self.machines.iter().find(|machine| !hosts.insert(&machine.host)) {
             _ if self.reach.is_empty() => Some("reach must name a program".to_owned()),
-            _ if self.machines.is_empty() => Some("it names no machines".to_owned()),
-            Some(Machine { host, .. }) => Some(format!("{host} stands there twice")),
+            _ if self.machines.is_empty() => Some("no machines are listed".to_owned()),
+            Some(Machine { host, .. }) => Some(format!("{host} is listed twice")),
             None => None,
         }
     }

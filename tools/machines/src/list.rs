@@ -9,24 +9,23 @@ use toml::Value;
 const HEAD: &str = "\
 # The machines of this cluster, and how commands run there: for `evenkeel rollout` and `evenkeel gameday`.
 
-# What stands before each command: a program and its arguments. The command follows as one more, for a shell on the
-# machine. Whatever you administer the machines with will do:
-#   reach = [\"machinectl\", \"--quiet\", \"shell\", \"{host}\", \"/bin/sh\", \"-c\"]     containers of systemd
+# Program and arguments that run a shell command on a machine. The command is appended as the last argument.
+# Any remote execution tool works:
+#   reach = [\"machinectl\", \"--quiet\", \"shell\", \"{host}\", \"/bin/sh\", \"-c\"]     systemd containers
 #   reach = [\"ip\", \"netns\", \"exec\", \"{host}\", \"sh\", \"-c\"]                      network namespaces
 reach = [\"ssh\", \"-oBatchMode=yes\", \"-oConnectTimeout=10\", \"-oServerAliveInterval=10\", \"root@{host}\"]
 ";
 
 /// What stands above the commands.
 const COMMANDS: &str = "
-# The commands as they are for the Debian package. To change one, take away the sign before it. These are replaced by what
-# stands here: {host}, {zone}, {node}, {data}, {units}, {peers} (addresses) and {unit}, with which a command runs once for
-# each service.
+# Default commands for the Debian package; uncomment one to change it. Placeholders: {host}, {zone}, {node}, {data},
+# {units}, {peers} (addresses) and {unit}, which runs the command once per service.
 [commands]
 ";
 
 /// What stands above the machines.
 const MACHINES: &str = "
-# `evenkeel init` writes the machines anew whenever it adds some. Services are restarted in the order in which they stand here.
+# `evenkeel init` rewrites this list when it adds machines. Services are restarted in the order listed.
 ";
 
 #[derive(Serialize)]
@@ -51,7 +50,7 @@ fn beginning(data: &str) -> String {
         all += &match command {
             Some(command) => format!("# {name} = {}\n", text(command)),
             None => {
-                format!("# {name} = \"...\"    has no default: it runs here, for a machine that is off\n")
+                format!("# {name} = \"...\"    has no default: runs locally, for a powered-off machine\n")
             }
         };
     }

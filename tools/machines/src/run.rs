@@ -19,7 +19,7 @@ const LAST_LINES: usize = 15;
 /// # Errors
 /// How it ended, with its last words.
 pub async fn said(words: &[String], input: Option<&Path>, within: Duration) -> Result<String, String> {
-    let (program, arguments) = words.split_first().ok_or("has no program that runs it")?;
+    let (program, arguments) = words.split_first().ok_or("cannot run: `reach` is empty")?;
     let fault = |path: &Path, error: io::Error| format!("needs {}: {error}", path.display());
     let file = input.map(|path| File::open(path).map_err(|error| fault(path, error))).transpose()?;
     let input = file.map_or_else(Stdio::null, Stdio::from);
@@ -27,15 +27,15 @@ pub async fn said(words: &[String], input: Option<&Path>, within: Duration) -> R
     command.args(arguments).stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped());
     // Ctrl-C at the terminal is for this program, which lets a command come to its end.
     let child = command.process_group(0).kill_on_drop(true).spawn();
-    let mut child = child.map_err(|error| format!("did not start, since {program} did not: {error}"))?;
+    let mut child = child.map_err(|error| format!("cannot start {program}: {error}"))?;
     let (output, errors) = (child.stdout.take(), child.stderr.take());
     let end = async { tokio::join!(text(output), text(errors), child.wait()) };
     let (printed, complained, status) =
-        timeout(within, end).await.map_err(|_| format!("has not ended within {within:?}"))?;
+        timeout(within, end).await.map_err(|_| format!("timed out after {within:?}"))?;
     match status {
         Ok(status) if status.success() => Ok(printed),
         Ok(status) => Err(format!("failed ({status}): {}", last_words(&printed, &complained))),
-        Err(error) => Err(format!("ended nobody knows how: {error}")),
+        Err(error) => Err(format!("ended with an unknown status: {error}")),
     }
 }
 

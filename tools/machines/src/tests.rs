@@ -112,7 +112,7 @@ async fn a_command_says_how_it_ended() {
     let error = error.to_string();
     assert!(error.starts_with("here: `echo") && error.ends_with("exit status: 3): reason"), "{error}");
     let error = fleet.run(&here, "exec sleep 60", None, Duration::from_millis(50)).await.unwrap_err();
-    assert!(error.to_string().contains("has not ended within 50ms"), "{error}");
+    assert!(error.to_string().contains("timed out after 50ms"), "{error}");
 }
 
 #[tokio::test]

@@ -81,9 +81,9 @@ enum Violation {
     Source { package: String, origin: String },
     #[error("{package} is a direct dependency without a `# reason:` line in deny.toml")]
     NoReason { package: String },
-    #[error("deny.toml gives a reason for {package}, which is no direct dependency")]
+    #[error("deny.toml gives a reason for {package}, which is not a direct dependency")]
     StaleReason { package: String },
-    #[error("{package} stands in [workspace.dependencies] and no member uses it")]
+    #[error("{package} is in [workspace.dependencies] and no member uses it")]
     Unused { package: String },
 }
 

@@ -17,10 +17,10 @@ pub struct Arguments {
     /// Seeds of the random parts: from A, up to but not including B
     #[arg(long, value_name = "A..B", value_parser = parse_seeds)]
     seeds: Option<Range<u64>>,
-    /// How long the parts that run by time go on
+    /// Duration of the time-limited parts
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     minutes: Option<u64>,
-    /// The program to test, instead of a release build that is made for this
+    /// Binary to test [default: a fresh release build]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Only one test of `archive`
@@ -30,9 +30,9 @@ pub struct Arguments {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 enum ArchiveTest {
-    /// What archiving costs: processor time and latency of puts; it needs no S3 server
+    /// CPU and put latency overhead of archiving; needs no S3 server
     Cost,
-    /// A million items come back to a second, and again when their cluster is lost
+    /// Point-in-time restore of a million items, then restore of the lost cluster
     Restore,
     /// Nodes are killed while the S3 server fails half the time, and for minutes
     Torment,
@@ -64,15 +64,15 @@ enum Part {
     Fuzz,
     /// The package on a fresh Debian 12: its services under systemd, and its container
     Packages,
-    /// The guide for operators, followed literally on machines of their own: from nothing to an upgrade under load
+    /// The operations guide, run verbatim on separate machines: from installation to an upgrade under load
     Guide,
     /// From the newest release to this commit and back, one process after the other, under load
     Upgrade,
     /// A game day on five machines in three zones; a zone is lost
     Gameday,
-    /// New versions zone by zone: a good one, and broken ones that must go back
+    /// New versions zone by zone: a good one, and broken ones that must roll back
     Rollout,
-    /// The console in Chromium: on a desk, on a phone, and in the dark
+    /// The console in Chromium: desktop, mobile and dark mode
     Console,
     /// Archives on a real S3 server that fails half the time, a restore drill, and what archiving costs
     Archive,

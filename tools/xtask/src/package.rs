@@ -162,19 +162,12 @@ impl Build {
     fn control(&self) -> String {
         let Build { version, architecture, glibc, installed_kib } = self;
         format!(
-            "Package: evenkeel\n\
-             Version: {version}\n\
-             Architecture: {architecture}\n\
-             Maintainer: The authors of Evenkeel <evenkeel@localhost>\n\
-             Installed-Size: {installed_kib}\n\
-             Depends: libc6 (>= {glibc}), libgcc-s1, passwd\n\
-             Recommends: ca-certificates\n\
-             Section: database\n\
-             Priority: optional\n\
-             Description: durable, predictable key-value store that speaks the DynamoDB API\n \
-             Three copies of every partition, in three zones, agree by Multi-Paxos. This\n \
-             package has the program, and services for a storage node, a metadata server, a router and\n \
-             a canary.\n"
+            "Package: evenkeel\nVersion: {version}\nArchitecture: {architecture}\nMaintainer: The authors \
+             of Evenkeel <evenkeel@localhost>\nInstalled-Size: {installed_kib}\nDepends: libc6 (>= \
+             {glibc}), libgcc-s1, passwd\nRecommends: ca-certificates\nSection: database\nPriority: \
+             optional\nDescription: durable, predictable key-value store that speaks the DynamoDB API\n \
+             Three replicas of every partition, in three zones, agree by Multi-Paxos. This\n package has \
+             the program, and services for a storage node, a metadata server, a router and\n a canary.\n"
         )
     }
 }

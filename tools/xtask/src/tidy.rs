@@ -59,7 +59,7 @@ enum What {
     Marker(&'static str),
     #[error("`{0}` left in the code")]
     Leftover(&'static str),
-    #[error("`{0}…` is a path of somebody's machine")]
+    #[error("`{0}…` is a machine-specific path")]
     MachinePath(&'static str),
     #[error("`{0}` is a package registry: leave it to the client's configuration")]
     RegistryHost(&'static str),

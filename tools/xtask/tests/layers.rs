@@ -104,5 +104,5 @@ fn a_crate_that_is_not_listed_fails() {
     copy_member(&checkout().join("router/caller"), &copy.path().join("router/forgotten"));
     let (output, text) = layers(copy.path());
     assert_eq!(output.status.code(), Some(1), "{text}");
-    assert!(text.contains("router/forgotten holds a manifest but is no member"), "{text}");
+    assert!(text.contains("router/forgotten holds a manifest but is not a member"), "{text}");
 }

@@ -9,19 +9,19 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Real processes on machines of their own, while everything that can goes wrong.
+/// Runs real processes on isolated machines under random faults.
 #[derive(Parser)]
 struct Arguments {
     /// The binary under test
     #[arg(long, value_name = "FILE")]
     evenkeel: PathBuf,
-    /// Seeds of the faults: from A, up to but not including B; by default one that is drawn
+    /// Fault seeds: from A, up to but not including B [default: one random seed]
     #[arg(long, value_name = "A..B", value_parser = parse_seeds)]
     seeds: Option<Range<u64>>,
-    /// How long faults go on in each run
+    /// Duration of fault injection per run
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     minutes: u64,
-    /// Where timelines go, and what failed runs leave; on a file system with direct IO
+    /// Directory for timelines and the data of failed runs; must support direct IO
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
 }

@@ -136,9 +136,9 @@ impl Evaluator {
             let blind = alarms.iter().filter(|alarm| terms(alarm).any(|term| term.metric == metric));
             let blind = blind.map(|alarm| alarm.name).collect::<Vec<_>>().join(", ");
             format!(
-                "{count} series of {metric} are left out, because a canary keeps {SERIES_MAX} of a metric, so it may miss \
-                 reasons for {blind}: name fewer endpoints in `alarms.watch`, or let Prometheus evaluate the alarms \
-                 (`evenkeel dashboard --rules`)"
+                "{count} series of {metric} are dropped because a canary keeps at most {SERIES_MAX} per \
+                 metric, so {blind} may not fire: list fewer endpoints in `alarms.watch`, or let Prometheus \
+                 evaluate the alarms (`evenkeel dashboard --rules`)"
             )
         };
         new.map(text).collect()
@@ -394,9 +394,9 @@ mod tests {
         let all = Samples::parse(&(0..SERIES_MAX + 10).map(series).collect::<String>());
         evaluator.take(1, all.clone(), false);
         let told = evaluator.newly_left_out();
-        let begins = "10 series of evenkeel_ready are left out";
+        let begins = "10 series of evenkeel_ready are dropped";
         assert!(told.len() == 1 && told[0].starts_with(begins), "{told:?}");
-        assert!(told[0].contains("reasons for EvenkeelNotReady: name fewer endpoints"), "{told:?}");
+        assert!(told[0].contains("so EvenkeelNotReady may not fire: list fewer endpoints"), "{told:?}");
 
         evaluator.take(2, all, false);
         assert!(evaluator.newly_left_out().is_empty(), "that was told");

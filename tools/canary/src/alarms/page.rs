@@ -21,11 +21,11 @@ fn section(alarm: &Alarm) -> String {
         (label, _) => label.to_uppercase(),
     });
     let told = match alarm.lasts_s {
-        0 => "as soon as this holds".to_owned(),
-        seconds => format!("when this has held for {}", span(seconds)),
+        0 => "immediately".to_owned(),
+        seconds => format!("after {}", span(seconds)),
     };
     format!(
-        "\n### {}\n\n**{summary}.** {} More in [{}]({}).\n\nIt is told {told}: `{}`\n",
+        "\n### {}\n\n**{summary}.** {} See [{}]({}).\n\nFires {told}: `{}`\n",
         alarm.name,
         alarm.remedy,
         alarm.page.split('#').next().unwrap_or_default(),
@@ -36,10 +36,10 @@ fn section(alarm: &Alarm) -> String {
 
 fn sections() -> String {
     let titles =
-        [(Severity::Critical, "Worth waking somebody"), (Severity::Warning, "For the next working day")];
+        [(Severity::Critical, "Page immediately"), (Severity::Warning, "Handle on the next working day")];
     let chapter = |(severity, title): (Severity, &str)| {
         let alarms = ALARMS.iter().filter(|alarm| alarm.severity == severity);
-        let marked = format!("\n## {title}\n\nTheir severity is `{}`.\n", severity.name());
+        let marked = format!("\n## {title}\n\nSeverity: `{}`.\n", severity.name());
         marked + &alarms.map(section).collect::<String>()
     };
     titles.into_iter().map(chapter).collect()

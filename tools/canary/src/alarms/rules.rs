@@ -105,8 +105,8 @@ mod tests {
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: "The process or its machine is down. The cluster goes on while most copies of each partition are there. Start it again; if its disk is lost, replace the node."
+          summary: "{{ $labels.instance }} is unreachable"
+          description: "The process or its machine is down. Partitions stay available while they have a quorum. Restart the process; if its disk is lost, replace the node."
           manual: "docs/operations.md#replace-a-lost-machine"
 "#
         );

@@ -30,9 +30,9 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: MINUTE,
         severity: Critical,
         shown: Shown::Number,
-        summary: "{instance} does not answer",
-        remedy: "The process or its machine is down. The cluster goes on while most copies of each partition are \
-                 there. Start it again; if its disk is lost, replace the node.",
+        summary: "{instance} is unreachable",
+        remedy: "The process or its machine is down. Partitions stay available while they have a quorum. \
+             Restart the process; if its disk is lost, replace the node.",
         page: "operations.md#replace-a-lost-machine",
     },
     Alarm {
@@ -47,8 +47,8 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: MINUTE,
         severity: Critical,
         shown: Shown::Number,
-        summary: "{instance} runs but cannot work",
-        remedy: "Its /readyz says why.",
+        summary: "{instance} is running but not ready",
+        remedy: "Its /readyz endpoint gives the reason.",
         page: "observing.md#what-each-process-tells",
     },
     Alarm {
@@ -67,8 +67,8 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: MINUTE,
         severity: Critical,
         shown: Shown::Number,
-        summary: "{value} partitions have no whole copy on a node that runs",
-        remedy: "Requests for their items fail. `evenkeel status` names them, and the nodes whose return would help.",
+        summary: "{value} partitions have no in-sync replica on a running node",
+        remedy: "Requests for their items fail. `evenkeel status` lists the partitions and the nodes to bring back.",
         page: "operations.md#what-to-watch",
     },
     Alarm {
@@ -83,9 +83,9 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: MINUTE,
         severity: Critical,
         shown: Shown::Number,
-        summary: "Nobody leads the catalogue",
-        remedy: "Tables cannot be created, and nothing is healed. Most of the nodes that hold the catalogue must \
-                 run: start those that are down.",
+        summary: "The catalogue has no leader",
+        remedy: "Table creation and automatic repair are blocked. A majority of the catalogue's nodes must be \
+             up: start those that are down.",
         page: "operations.md#what-to-watch",
     },
     Alarm {
@@ -100,9 +100,8 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: MINUTE,
         severity: Critical,
         shown: Shown::Number,
-        summary: "No metadata server answers",
-        remedy: "Requests for tables in use go on, those for other tables fail. `evenkeel status` names the servers: \
-                 start them.",
+        summary: "No metadata server is available",
+        remedy: "Requests with cached routes still succeed; others fail. Start the servers that `evenkeel status` lists.",
         page: "operations.md#metadata-servers-of-their-own",
     },
     Alarm {
@@ -126,8 +125,8 @@ pub const ALARMS: &[Alarm] = &[
         severity: Critical,
         shown: Shown::Share,
         summary: "{value} of requests fail",
-        remedy: "Applications are told to try again. `evenkeel status` shows whether nodes or copies are missing, and \
-                 the dashboard why requests fail.",
+        remedy: "Clients get retryable errors. Check `evenkeel status` for missing nodes or replicas, and the \
+             dashboard for the cause.",
         page: "operations.md#what-to-watch",
     },
     Alarm {
@@ -143,8 +142,7 @@ pub const ALARMS: &[Alarm] = &[
         severity: Critical,
         shown: Shown::Number,
         summary: "The disk of node {node} is full",
-        remedy: "The node only reads and deletes. Make room on the disk, or add nodes, which take over some of the \
-                 copies.",
+        remedy: "The node serves only reads and deletes. Free disk space, or add nodes to take over some replicas.",
         page: "operations.md#add-a-machine",
     },
     Alarm {
@@ -155,9 +153,9 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: HOUR,
         severity: Critical,
         shown: Shown::Number,
-        summary: "A certificate of {instance} is good for less than 7 days",
-        remedy: "Without a new one the process is cut off from the cluster. Run `evenkeel certs renew` and replace the \
-                 files; no restart is needed.",
+        summary: "A certificate of {instance} expires in less than 7 days",
+        remedy: "Once it expires, the process cannot connect to the cluster. Run `evenkeel certs renew` and \
+             replace the files; no restart is needed.",
         page: "certificates.md#renew-them",
     },
     Alarm {
@@ -177,8 +175,8 @@ pub const ALARMS: &[Alarm] = &[
         severity: Critical,
         shown: Shown::Share,
         summary: "{value} of the requests for table {table} fail",
-        remedy: "`evenkeel status` names partitions without copies, and the nodes whose return would help. \
-                 `evenkeel availability` shows since when it fails, and what happened then.",
+        remedy: "`evenkeel status` lists unavailable partitions and the nodes to bring back. `evenkeel \
+             availability` shows when the failures began, and the events at that time.",
         page: "operations.md#what-to-watch",
     },
     Alarm {
@@ -193,9 +191,9 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: 5 * MINUTE,
         severity: Critical,
         shown: Shown::Share,
-        summary: "{value} of requests fail for good",
-        remedy: "Applications see errors that their SDKs could not hide. `evenkeel status` shows whether nodes or \
-                 copies are missing, and the dashboard why requests fail.",
+        summary: "{value} of requests fail after all retries",
+        remedy: "Applications see errors despite SDK retries. Check `evenkeel status` for missing nodes or \
+             replicas, and the dashboard for the cause.",
         page: "operations.md#what-to-watch",
     },
     Alarm {
@@ -214,9 +212,8 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: MINUTE,
         severity: Critical,
         shown: Shown::Number,
-        summary: "Requests of the canary {instance} fail for good",
-        remedy: "Applications there see errors, too. Look at `evenkeel status` from that machine: it may be cut off \
-                 with its zone.",
+        summary: "Requests of the canary {instance} fail after all retries",
+        remedy: "Applications near it see errors too. Run `evenkeel status` on that machine: its zone may be isolated.",
         page: "observing.md#canaries",
     },
     Alarm {
@@ -236,8 +233,8 @@ pub const ALARMS: &[Alarm] = &[
         severity: Critical,
         shown: Shown::Number,
         summary: "The canary {instance} did not read what it had written",
-        remedy: "Keep the logs of all nodes and routers: this is a fault of Evenkeel. The log of the canary says which \
-                 item it was, and what was wrong with it.",
+        remedy: "This is a bug in Evenkeel: keep the logs of all nodes and routers. The canary's log shows the \
+             item and the mismatch.",
         page: "observing.md#canaries",
     },
     Alarm {
@@ -256,7 +253,7 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: MINUTE,
         severity: Critical,
         shown: Shown::Number,
-        summary: "{value} partitions or more take no writes, because most of their members are away",
+        summary: "At least {value} partitions have lost their quorum and reject writes",
         remedy: "Start the nodes that `evenkeel status` names.",
         page: "operations.md#what-to-watch",
     },
@@ -323,7 +320,7 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: HOUR,
         severity: Warning,
         shown: Shown::Number,
-        summary: "A certificate of {instance} is good for less than 30 days",
+        summary: "A certificate of {instance} expires in less than 30 days",
         remedy: "Run `evenkeel certs renew` and replace the files; no restart is needed.",
         page: "certificates.md#renew-them",
     },
@@ -339,9 +336,10 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: 30 * MINUTE,
         severity: Warning,
         shown: Shown::Number,
-        summary: "{value} copies of partitions are missing for half an hour",
-        remedy: "The cluster makes them by itself if it can. `evenkeel status` says what it waits for, such as another \
-                 node in a zone, or a replica that is catching up. Do not restart other nodes meanwhile.",
+        summary: "{value} replicas have been missing for 30 minutes",
+        remedy: "The cluster rebuilds them automatically if it can. `evenkeel status` says what it waits for, \
+             such as another node in a zone, or a replica that is catching up. Do not restart other nodes \
+             meanwhile.",
         page: "operations.md#what-to-watch",
     },
     Alarm {
@@ -364,7 +362,7 @@ pub const ALARMS: &[Alarm] = &[
         severity: Warning,
         shown: Shown::Share,
         summary: "Node {node} has {value} of its space left",
-        remedy: "Add nodes or larger disks before it is full. A node with a full disk takes no writes.",
+        remedy: "Add nodes or larger disks before it is full. A node with a full disk rejects writes.",
         page: "operations.md#add-a-machine",
     },
     Alarm {
@@ -384,8 +382,8 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: 10 * MINUTE,
         severity: Warning,
         shown: Shown::Number,
-        summary: "Node {node} refuses writes because more come than it can take",
-        remedy: "Applications are told to try again. If this goes on, the cluster needs more nodes or faster disks.",
+        summary: "Node {node} is overloaded and rejects writes",
+        remedy: "Clients get retryable errors. If this persists, add nodes or use faster disks.",
         page: "operations.md#what-to-watch",
     },
     Alarm {
@@ -405,8 +403,8 @@ pub const ALARMS: &[Alarm] = &[
         severity: Warning,
         shown: Shown::Number,
         summary: "Table {table} is throttled",
-        remedy: "Applications ask for more than its throughput. Raise that by UpdateTable, or make the load even: \
-                 `evenkeel table hot` names the keys that take the most, and what is done about them.",
+        remedy: "Requests exceed its throughput. Raise it with UpdateTable, or spread the load: `evenkeel table \
+             hot` lists the hottest keys.",
         page: "observing.md#throughput-of-tables",
     },
     Alarm {
@@ -421,9 +419,9 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: 5 * MINUTE,
         severity: Warning,
         shown: Shown::Number,
-        summary: "An index lacks changes of node {node} that are {value} seconds old",
-        remedy: "Queries of it find old items, and writes to its table are throttled when it is five minutes behind. \
-                 Its own keys may take too much: `evenkeel table hot TABLE:INDEX` names them.",
+        summary: "An index is {value} seconds behind node {node}",
+        remedy: "Queries on the index return stale items, and writes to its table are throttled at five minutes \
+             of lag. Check for hot index keys with `evenkeel table hot TABLE:INDEX`.",
         page: "metrics.md#indexes-expiry-and-transactions",
     },
     Alarm {
@@ -442,9 +440,9 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: 10 * MINUTE,
         severity: Warning,
         shown: Shown::Number,
-        summary: "One request in a hundred takes more than 0.1 s",
+        summary: "p99 request latency is above 0.1 s",
         remedy: "`evenkeel trace` shows where a request spends its time; the dashboard shows whether disks or \
-                 processors are busy.",
+             CPUs are busy.",
         page: "observing.md#when-requests-are-slow",
     },
     Alarm {
@@ -468,7 +466,7 @@ pub const ALARMS: &[Alarm] = &[
         severity: Warning,
         shown: Shown::Share,
         summary: "{value} of the requests that canaries send to the router {router} fail",
-        remedy: "Applications go to the other routers. Start this one again; its log says what is wrong.",
+        remedy: "Applications retry at other routers. Check this router's log and restart it.",
         page: "observing.md#canaries",
     },
     Alarm {
@@ -483,9 +481,9 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: 10 * MINUTE,
         severity: Warning,
         shown: Shown::Number,
-        summary: "{value} canaries are silent",
-        remedy: "Nobody measures how available the cluster is from there. Start `evenkeel-canary` on that machine \
-                 again. If the machine is gone for good, it is forgotten after a day.",
+        summary: "{value} canaries have stopped sending heartbeats",
+        remedy: "Availability is not measured from their machines. Restart `evenkeel-canary` there. A removed \
+             machine's canary is dropped after a day.",
         page: "observing.md#canaries",
     },
     Alarm {
@@ -501,8 +499,8 @@ pub const ALARMS: &[Alarm] = &[
         severity: Warning,
         shown: Shown::Number,
         summary: "Node {node} has sent nothing to the archive for {value} seconds",
-        remedy: "Its log waits until a quarter of its space is full; what is written then cannot be restored to any \
-                 second. `evenkeel status` says why the object store does not do its work.",
+        remedy: "The node retains unarchived WAL up to a quarter of its WAL space; beyond that, point-in-time \
+             recovery has gaps. `evenkeel status` shows the object store's error.",
         page: "metrics.md#archive",
     },
     Alarm {
@@ -521,9 +519,9 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: 0,
         severity: Warning,
         shown: Shown::Number,
-        summary: "Partitions led by node {node} cannot be restored to some seconds",
-        remedy: "Its log had to go before the archive had it, or objects of the archive are lost. The log of the node \
-                 names partitions and times. Everything written since can be restored.",
+        summary: "Partitions led by node {node} have gaps in point-in-time recovery",
+        remedy: "The WAL was truncated before it was archived, or archive objects were lost. The node's log \
+             lists the partitions and times. Later times can be restored.",
         page: "metrics.md#archive",
     },
     Alarm {
@@ -542,9 +540,10 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: 0,
         severity: Warning,
         shown: Shown::Number,
-        summary: "The archive differs from all copies of a partition that node {node} leads",
-        remedy: "Nobody can say which is right, so nothing was repaired, and what the archive had is kept for a week. The \
-                 log of the node names the partition; `evenkeel partition scrub --reference` shows the keys.",
+        summary: "The archive differs from all replicas of a partition that node {node} leads",
+        remedy: "It is unknown which is correct, so nothing was repaired, and the archived version is kept for \
+             a week. The log of the node names the partition; `evenkeel partition scrub --reference` shows \
+             the keys.",
         page: "metrics.md#archive",
     },
     Alarm {
@@ -563,9 +562,9 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: HOUR,
         severity: Warning,
         shown: Shown::Number,
-        summary: "Data on the disk of node {node} are damaged",
-        remedy: "The cluster replaces damaged copies from the others. If it happens again, replace the disk; the log of \
-                 the node names the files.",
+        summary: "Node {node} has corrupt data on disk",
+        remedy: "Corrupt replicas are rebuilt from healthy ones. If this recurs, replace the disk; the node's \
+             log lists the files.",
         page: "damage.md",
     },
     Alarm {
@@ -584,9 +583,9 @@ pub const ALARMS: &[Alarm] = &[
         lasts_s: 30 * MINUTE,
         severity: Warning,
         shown: Shown::Number,
-        summary: "Node {node} cannot write its trees",
-        remedy: "New data stay in memory and in the log until both are full. Look at the disk and at the log of the \
-                 node.",
+        summary: "Checkpoints fail on node {node}",
+        remedy: "New writes accumulate in the memtables and the WAL until these are full. Check the disk and \
+             the node's log.",
         page: "damage.md",
     },
 ];

@@ -30,7 +30,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Attempts at most for one message. They take an hour, after which an alarm that lasts is told again anyway.
 const ATTEMPTS_MAX: usize = 64;
 /// What to do about a receiver that is not there.
-const OTHER_URL: &str = "`alarms.webhook` must be the URL that takes alarms";
+const OTHER_URL: &str = "`alarms.webhook` must be the URL of the alarm receiver";
 /// What Alertmanager says of alerts that go on.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
@@ -170,7 +170,7 @@ impl Outbox {
             if let Err(reason) = persist(&message(&alerts), &settings, pause).await {
                 let names: BTreeSet<&str> = alerts.iter().map(|alert| &*alert.labels["alertname"]).collect();
                 let names = Vec::from_iter(names).join(", ");
-                tracing::error!("the webhook did not take {names}, and is not asked again: {reason}");
+                tracing::error!("the webhook rejected {names}; not retrying: {reason}");
                 numbers.borrow_mut().alarms_lost(alerts.len() as u64);
             }
         }
@@ -190,7 +190,9 @@ async fn persist(
         match send(text, &settings()).await {
             Ok(()) => return Ok(()),
             Err(Refusal { reason, is_final: true }) => return Err(reason),
-            Err(Refusal { reason, .. }) => tracing::warn!("the webhook takes no alarms for now: {reason}"),
+            Err(Refusal { reason, .. }) => {
+                tracing::warn!("cannot deliver alarms to the webhook; will retry: {reason}")
+            }
         }
         sleep(pause).await;
         pause = (2 * pause).min(PAUSE_MAX);
@@ -241,11 +243,11 @@ impl Refusal {
             StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => None,
             _ if status.is_server_error() => None,
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                Some("`alarms.webhook_token_file` must name a file with the token that it wants")
+                Some("`alarms.webhook_token_file` must name a file with the receiver's bearer token")
             }
             StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED | StatusCode::GONE => Some(OTHER_URL),
             _ if status.is_redirection() => Some(OTHER_URL),
-            _ => Some("it must understand what Alertmanager sends to webhooks, version 4"),
+            _ => Some("the receiver must accept Alertmanager's webhook format, version 4"),
         };
         let refusal = web::refusal(status, said);
         match advice {
@@ -309,7 +311,7 @@ mod tests {
                 "description": ALARMS[0].remedy,
                 "runbook_url": "https://manual.example/operations.md#replace-a-lost-machine",
                 "seen_from": "db2, zone b",
-                "summary": "db1 does not answer",
+                "summary": "db1 is unreachable",
             },
             "startsAt": "2027-01-15T08:02:03Z",
             "endsAt": NEVER,
@@ -450,13 +452,13 @@ mod tests {
             (401, "status 401 Unauthorized: no token; `alarms.webhook_token_file` must name"),
             (301, "status 301 Moved Permanently: no token; `alarms.webhook` must be the URL"),
             (404, "status 404 Not Found: no token; `alarms.webhook` must be the URL"),
-            (422, "status 422 Unprocessable Entity: no token; it must understand"),
+            (422, "status 422 Unprocessable Entity: no token; the receiver must accept"),
         ];
         for (status, expected) in cases {
             let refusal = Refusal::new(StatusCode::from_u16(status).unwrap(), b"no \ntoken");
             assert!(refusal.is_final && refusal.reason.contains(expected), "{refusal:?}");
         }
         let busy = Refusal::new(StatusCode::SERVICE_UNAVAILABLE, b"");
-        assert_eq!((&*busy.reason, busy.is_final), ("it answers with status 503 Service Unavailable", false));
+        assert_eq!((&*busy.reason, busy.is_final), ("HTTP status 503 Service Unavailable", false));
     }
 }

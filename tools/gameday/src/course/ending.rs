@@ -36,28 +36,26 @@ impl Course<'_> {
         self.begun.iter_mut().for_each(|one| one.ended = one.ended.or(Some(now)));
         self.set_load();
         for line in self.faults.still() {
-            self.trouble(format!("this could not be undone: {line}"));
+            self.trouble(format!("fault could not be undone: {line}"));
         }
         for number in take(&mut self.waiting) {
             let text = &self.day.plan.faults[number].text;
-            self.trouble(format!("{text}: it never happened"));
+            self.trouble(format!("{text}: never injected"));
         }
     }
 
     /// Waits until everything is whole again, ends the clients, and reads all that they wrote.
     pub async fn recover(&mut self) {
         let since = self.clock.now();
-        let undone = if self.faults.still().is_empty() { "everything is" } else { "not everything could be" };
-        self.say(&format!("{undone} undone; waiting for three copies of everything, and for alarms"));
+        let undone =
+            if self.faults.still().is_empty() { "all faults are" } else { "not all faults could be" };
+        self.say(&format!("{undone} undone; waiting for full replication and for alarms"));
         let is_told = || self.clock.now() >= since + ALARMS_TOLD_WITHIN;
         while !(self.watch.is_whole() && is_told()) && self.clock.now() < since + WHOLE_WITHIN {
             sleep(LOOK_PAUSE).await;
         }
         if !self.watch.is_whole() {
-            self.trouble(format!(
-                "there are not three copies of everything after {} s",
-                WHOLE_WITHIN.as_secs()
-            ));
+            self.trouble(format!("partitions are still under-replicated after {} s", WHOLE_WITHIN.as_secs()));
         }
         self.record.stop();
         let clients = take(&mut self.clients);
@@ -110,13 +108,13 @@ impl Course<'_> {
         }
         match self.fired().await {
             Ok(fired) => self.seen.fired = fired,
-            Err(error) => self.trouble(format!("nobody knows which alarms fired: {error}")),
+            Err(error) => self.trouble(format!("cannot read which alarms fired: {error}")),
         }
         self.judge();
         if self.seen.violations.is_empty()
             && let Err(error) = self.client().delete_table(GAMEDAY_TABLE).await
         {
-            self.say(&format!("table {GAMEDAY_TABLE} is not deleted: {error}"));
+            self.say(&format!("cannot delete table {GAMEDAY_TABLE}: {error}"));
         }
         for native in &self.natives {
             native.client.close().await;
@@ -161,7 +159,7 @@ impl Course<'_> {
 
     /// Takes together what everybody felt, and finds out whether a correct store could have answered so.
     fn judge(&mut self) {
-        self.say("judging what clients saw");
+        self.say("checking the client history");
         self.seen.turns = self.watch.turns.take();
         self.seen.turns.add_clients(&self.record.felt.borrow());
         let mut successes = self.record.successes.take();
@@ -171,14 +169,14 @@ impl Course<'_> {
         let partitions = self.record.ranges.count();
         self.seen.gaps = Some(Gaps::of(&successes, &faults, partitions, self.record.lasted()));
         let wrong = self.record.wrong.take().into_iter().take(SHOWN_MAX);
-        self.seen.violations.extend(wrong.map(|answer| format!("an answer that makes no sense: {answer}")));
+        self.seen.violations.extend(wrong.map(|answer| format!("invalid response: {answer}")));
         let history = self.record.history.borrow();
         let found = judge::judge(&history).into_iter();
         self.seen.violations.extend(found.map(|Violation { what, key }| format!("key {key:?}: {what}")));
         if !self.seen.violations.is_empty() {
             let file = self.day.out.join("history.jsonl");
             if let Err(error) = judge::save(&history, &file) {
-                self.say(&format!("the history cannot be kept in {}: {error}", file.display()));
+                self.say(&format!("cannot write the history to {}: {error}", file.display()));
             }
         }
     }

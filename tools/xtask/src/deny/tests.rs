@@ -77,13 +77,13 @@ fn each_broken_rule_is_told() {
                 d.direct.remove("rkyv");
                 d.offered.remove("rkyv");
             },
-            "deny.toml gives a reason for rkyv, which is no direct",
+            "deny.toml gives a reason for rkyv, which is not a direct",
         ),
         (
             |d| {
                 d.offered.insert("flate2".to_owned());
             },
-            "flate2 stands in [workspace.dependencies] and no member uses it",
+            "flate2 is in [workspace.dependencies] and no member uses it",
         ),
     ];
     for (change, expected) in cases {

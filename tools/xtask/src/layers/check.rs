@@ -12,7 +12,7 @@ use super::rules::{Crate, Rules};
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
     #[error(
-        "{directory} holds a manifest but is no member: list it in Cargo.toml, in layer order, or under exclude"
+        "{directory} holds a manifest but is not a member: list it in Cargo.toml, in layer order, or under exclude"
     )]
     Unlisted { directory: String },
     #[error(
@@ -22,7 +22,7 @@ pub enum Violation {
     Unknown { directory: String },
     #[error("{directory} is named {found}, expected {expected}")]
     Misnamed { directory: String, found: String, expected: &'static str },
-    #[error("members are out of layer order: {directory} stands after {after}")]
+    #[error("members are out of layer order: {directory} comes after {after}")]
     OutOfOrder { directory: String, after: String },
     #[error("{from} → {to} ({kind:?}) points up: folder {to_folder} lies above {from_folder}")]
     FolderUp { from: String, to: String, kind: Kind, from_folder: String, to_folder: String },

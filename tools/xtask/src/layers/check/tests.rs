@@ -177,13 +177,13 @@ fn members_out_of_layer_order_are_refused() {
         let at = graph.members.iter().position(|member| member.directory == "node/storage").unwrap();
         graph.members.swap(at, at + 1);
     });
-    assert_one(&said, &["out of layer order: node/storage stands after node/partition"]);
+    assert_one(&said, &["out of layer order: node/storage comes after node/partition"]);
 }
 
 #[test]
 fn a_directory_that_is_no_member_is_refused() {
     let said = said_after(|graph| graph.unlisted.push("node/forgotten".to_owned()));
-    assert_one(&said, &["node/forgotten", "no member"]);
+    assert_one(&said, &["node/forgotten", "not a member"]);
 }
 
 #[test]
