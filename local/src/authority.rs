@@ -103,13 +103,13 @@ pub enum AuthorityError {
     #[error("{0}")]
     Sign(#[from] rcgen::Error),
     /// The authority's certificate is unusable.
-    #[error("the authority's certificate: {0}")]
+    #[error("the CA certificate: {0}")]
     Certificate(#[from] UnusableCertificate),
     /// The key belongs to none of the certificates.
-    #[error("the authority's key and certificate do not belong together")]
+    #[error("the CA key does not match the CA certificate")]
     Strangers,
     /// No application could use the name, or its owner could pass for somebody else.
-    #[error("{host:?} is no host name or address that applications may call a router by")]
+    #[error("{host:?} is not a valid host name or address for a router")]
     Host {
         /// The name.
         host: String,

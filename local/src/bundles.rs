@@ -32,7 +32,7 @@ pub enum BundleError {
         source: io::Error,
     },
     /// There is no authority.
-    #[error("{} holds no authority; `evenkeel certs init` makes one", directory.display())]
+    #[error("{} contains no CA; create one with `evenkeel certs init`", directory.display())]
     NoAuthority {
         /// The directory.
         directory: PathBuf,
@@ -46,7 +46,7 @@ pub enum BundleError {
         source: AuthorityError,
     },
     /// The file is there already, and a machine may use it.
-    #[error("{} is there already; `evenkeel certs renew` renews certificates", path.display())]
+    #[error("{} already exists; use `evenkeel certs renew` to renew certificates", path.display())]
     Exists {
         /// The file.
         path: PathBuf,

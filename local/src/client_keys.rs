@@ -10,7 +10,7 @@ pub const CLIENT_KEYS: &[Section] = &[
     Section {
         name: "tls",
         is_list: false,
-        text: "The client's identity towards the nodes: PEM files, relative to this file.",
+        text: "The client certificate for connecting to nodes: PEM files, relative to this file.",
         keys: TLS,
     },
 ];
@@ -19,28 +19,28 @@ const TOP: &[Key] = &[
     Key::required(
         "seeds",
         Takes::Texts,
-        "`host:port` of any shards of nodes. One that answers is enough, so name a shard of several nodes. \
-         A router tells them, too, if its admin endpoint is named: `http://host:port`, or `http://name:pass@host:port`.",
+        "`host:port` of seed nodes (any shard). One reachable seed is enough; list several. A router's \
+         admin endpoint also works: `http://host:port` or `http://name:password@host:port`.",
     ),
     Key::optional(
         "cluster",
         Takes::Text,
         "\"0123456789abcdef0123456789abcdef\"",
-        "The cluster's id, as in the files of the nodes. Without it any cluster will do.",
+        "Expected cluster id. By default any cluster is accepted.",
     ),
     Key::optional(
         "key_file",
         Takes::Text,
         "\"users.key\"",
-        "The file under which the secrets of users are sealed, relative to this file. `evenkeel user`, `evenkeel \
-         rollout` and `evenkeel gameday` need it.",
+        "Key file that encrypts users' secrets, relative to this file. Required by `evenkeel user`, \
+         `evenkeel rollout` and `evenkeel gameday`.",
     ),
     Key::optional(
         "tells_as",
         Takes::Text,
         "\"orders\"",
-        "The name under which the application tells the cluster how available it was, for `evenkeel availability`. \
-         Without it the application tells nothing.",
+        "Application name under which the client reports the availability it observes, for `evenkeel \
+         availability`. By default nothing is reported.",
     ),
 ];
 

@@ -166,7 +166,7 @@ pub enum LocalError {
         least_mib: u64,
     },
     /// A flag contradicts what the directory was made with.
-    #[error("{} was made with {flag} {made}, not {asked}; leave the flag out, or choose another directory", data.display())]
+    #[error("{} was created with {flag} {made}, not {asked}; omit the flag, or choose another directory", data.display())]
     Made {
         /// The directory.
         data: PathBuf,
@@ -178,7 +178,7 @@ pub enum LocalError {
         asked: u16,
     },
     /// The directory cannot be made or used.
-    #[error("cannot keep data in {}: {source}; choose another directory", data.display())]
+    #[error("cannot store data in {}: {source}; choose another directory", data.display())]
     Directory {
         /// The directory.
         data: PathBuf,
@@ -220,7 +220,7 @@ pub enum LocalError {
     #[error(transparent)]
     Certificates(#[from] CertificateError),
     /// No free ports were found.
-    #[error("there are no {ports} free UDP ports in a row between {first} and {last}")]
+    #[error("cannot find {ports} consecutive free UDP ports between {first} and {last}")]
     Ports {
         /// How many were needed.
         ports: u16,
@@ -238,7 +238,7 @@ pub enum LocalError {
         source: std::io::Error,
     },
     /// A process of an earlier run is still there.
-    #[error("{name} of an earlier run, process {pid}, has not ended; end it first")]
+    #[error("{name} from an earlier run (process {pid}) is still running; stop it first")]
     Former {
         /// What it is called.
         name: String,
@@ -246,7 +246,7 @@ pub enum LocalError {
         pid: u32,
     },
     /// A process did not become ready.
-    #[error("{name} ended before it was ready ({reason})")]
+    #[error("{name} exited before it was ready ({reason})")]
     Process {
         /// What it is called.
         name: String,
@@ -254,7 +254,7 @@ pub enum LocalError {
         reason: String,
     },
     /// The start was given up on request.
-    #[error("stopped while it started")]
+    #[error("stopped during startup")]
     GivenUp,
     /// A node did not start, or stopped by itself.
     #[error(transparent)]
@@ -397,7 +397,7 @@ fn start_processes(
     layout::write_nodes(config, &made, &entries, storage)?;
     let mut programs = programs(config, made.nodes);
     let others = programs.split_off(entries.len());
-    let waiting = Waiting::until("the nodes have read their logs");
+    let waiting = Waiting::until("the nodes have replayed their WALs");
     let goes_on = |missing: &[usize]| made.formed && have_catalogue(&entries, missing);
     let nodes = processes::start(programs, goes_on, &config.given_up)?;
     drop(waiting);

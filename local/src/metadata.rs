@@ -62,7 +62,7 @@ pub fn write(config: &LocalConfig, made: &Made, nodes: &[NodeEntry]) -> Result<V
 /// # Errors
 /// The first one that does not start; the others are stopped again.
 pub fn start(config: &LocalConfig, files: &[PathBuf]) -> Result<Vec<MetadataHandle>, LocalError> {
-    let _waiting = (!files.is_empty()).then(|| Waiting::until("the metadata servers know the cluster"));
+    let _waiting = (!files.is_empty()).then(|| Waiting::until("the metadata servers have loaded all tables"));
     let mut servers = Vec::new();
     for file in files {
         match start_one(config, file) {

@@ -176,7 +176,10 @@ pub fn stop(watched: Vec<Watched>) {
         }
         if !thread.is_finished() {
             let pid = fs::read_to_string(&pid_file).unwrap_or_default();
-            tell(format_args!("{name} (process {}) has not stopped yet; `kill -9` ends it", pid.trim()));
+            tell(format_args!(
+                "{name} (process {}) has not stopped yet; use `kill -9` to force it",
+                pid.trim()
+            ));
         }
         thread.join().expect("a watch does not panic");
     }
@@ -221,7 +224,7 @@ fn run_until_stopped(
             say_missing(&format_args!("{} was removed from the cluster", program.name));
             return;
         }
-        tell(format_args!("{} has ended by itself ({reason}); it is started again", program.name));
+        tell(format_args!("{} exited unexpectedly ({reason}); restarting it", program.name));
         if stopped.recv_timeout(RESTART_PAUSE) != Err(RecvTimeoutError::Timeout) {
             return;
         }

@@ -151,7 +151,7 @@ fn start_nodes(
     formed: bool,
     given_up: &AtomicBool,
 ) -> Result<Vec<NodeHandle>, NodeError> {
-    let _waiting = Waiting::until("the nodes have read their logs");
+    let _waiting = Waiting::until("the nodes have replayed their WALs");
     let files: Vec<PathBuf> = entries.iter().map(|entry| node_file(data, entry.id)).collect();
     let started: Vec<Result<NodeHandle, NodeError>> = std::thread::scope(|scope| {
         let start = |file| move || evenkeel_node::start(NodeConfig::load(file)?, given_up);

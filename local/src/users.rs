@@ -13,7 +13,7 @@ pub enum UserKeyError {
     #[error(transparent)]
     Cluster(#[from] evenkeel_client::Error),
     /// The key file is not the one that the user was made with.
-    #[error("the secret of user {user} cannot be opened: {source}; put users.key back, or delete the user")]
+    #[error("cannot decrypt the secret of user {user}: {source}; restore users.key, or delete the user")]
     Secret {
         /// The user.
         user: String,

@@ -45,7 +45,7 @@ impl Waiting {
 /// # Errors
 /// If the start is given up, or the client's file cannot be used.
 pub fn await_catalogue(config: &LocalConfig, ended: impl Future<Output = ()>) -> Result<(), LocalError> {
-    let _waiting = Waiting::until("the nodes agree on who leads the catalogue");
+    let _waiting = Waiting::until("the catalogue has elected a leader");
     let fault = |error: &dyn std::fmt::Display| LocalError::Router(error.to_string());
     let client = ClientConfig::from_file(&config.data.join(CLIENT_FILE)).map_err(|error| fault(&error))?;
     let runtime =

@@ -51,10 +51,10 @@ pub struct Settings {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Unfinished {
     /// The partition is not here.
-    #[error("the partition is not here")]
+    #[error("the partition is not on this shard")]
     NotHere,
     /// Another member leads its group.
-    #[error("this replica does not lead: {0}")]
+    #[error("this replica is not the leader: {0}")]
     NotLeader(Box<Redirect>),
     /// It is being done. The order may be repeated.
     #[error("{0}")]

@@ -158,14 +158,17 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 self.courier.confirm(base).await?;
             }
         } else if let Some((_, base)) = base {
-            tracing::warn!(partition = id.0, "the archive began with a copy that was wrong, and begins anew");
+            tracing::warn!(
+                partition = id.0,
+                "the archived snapshot came from a divergent replica; taking a new one"
+            );
             self.begin_anew(id, generation, Lost::Since(base.time));
         } else {
             add(&self.counts.differences, 1);
             tracing::error!(
                 partition = id.0,
                 slot = mark.slot.0,
-                "the archive and all copies differ; `evenkeel partition scrub --reference` shows where"
+                "the archive differs from all replicas; run `evenkeel partition scrub --reference` for details"
             );
             self.keep_archived(wanted, generation, mark.slot).await?;
             self.begin_anew(id, generation, Lost::Nothing);

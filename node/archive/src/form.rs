@@ -74,7 +74,7 @@ pub struct Header {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormFault {
     /// It is whole, and newer than this program.
-    #[error("a later version of Evenkeel has written it: its {what} is {found}")]
+    #[error("it was written by a later version of Evenkeel: its {what} is {found}")]
     Later {
         /// Which field.
         what: &'static str,
@@ -86,8 +86,8 @@ pub enum FormFault {
     Spoilt(&'static str),
 }
 
-const SHORT: FormFault = FormFault::Spoilt("it ends too early");
-const OTHER: FormFault = FormFault::Spoilt("it is not what its name says");
+const SHORT: FormFault = FormFault::Spoilt("it is truncated");
+const OTHER: FormFault = FormFault::Spoilt("its content does not match its name");
 
 impl From<RecordFault> for FormFault {
     fn from(RecordFault { what, found }: RecordFault) -> FormFault {
@@ -149,7 +149,7 @@ fn seal(mut object: Vec<u8>, header: Header) -> Bytes {
 pub fn open(object: &Bytes) -> Result<(Header, Bytes), FormFault> {
     let (head, body) = object.split_at_checked(HEADER_BYTES).ok_or(SHORT)?;
     if head[..4] != MAGIC {
-        return Err(FormFault::Spoilt("it does not begin like an object of an archive"));
+        return Err(FormFault::Spoilt("it has no archive object header"));
     }
     if head[CHECKSUM_AT..] != checksum(&head[..CHECKSUM_AT], body).to_le_bytes() {
         return Err(FormFault::Spoilt("its checksum is wrong"));
@@ -169,7 +169,7 @@ pub fn open(object: &Bytes) -> Result<(Header, Bytes), FormFault> {
         return Err(later("version", version.into()));
     }
     if (packed, key) != (0, 0) {
-        return Err(later("way to pack or encrypt", u64::from(packed) << 32 | u64::from(key)));
+        return Err(later("compression or encryption method", u64::from(packed) << 32 | u64::from(key)));
     }
     let kind = kind.ok_or_else(|| later("kind", head[6].into()))?;
     let generation = Generation(u32::from_le_bytes(take(&mut rest)?));

@@ -47,8 +47,8 @@ impl fmt::Display for Gap {
         write!(f, "lasts from '{from}' to '{to}'; ")?;
         match self.seconds.0 {
             // Nothing was archived before.
-            0 => write!(f, "the first second that can be restored is '{behind}'"),
-            _ => write!(f, "the nearest seconds that can be restored are '{before}' and '{behind}'"),
+            0 => write!(f, "the earliest restorable time is '{behind}'"),
+            _ => write!(f, "the nearest restorable times are '{before}' and '{behind}'"),
         }
     }
 }
@@ -88,7 +88,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         let at_ms = time.0 / NS_PER_MS;
         let Some(gap) = Gap::at(&gaps, at_ms) else { return Ok(()) };
         if is_now {
-            let text = "the archive has begun anew with a part of the table a moment ago";
+            let text = "archiving has just restarted for part of the table";
             return Err(Unfinished::UnderWay(text.to_owned()));
         }
         let at = time_text(at_ms);
@@ -114,6 +114,6 @@ mod tests {
         assert!(text.contains("from '1970-01-01T00:00:20.500Z' to '1970-01-01T00:00:40.700Z'"), "{text}");
         assert!(text.ends_with("are '1970-01-01T00:00:20.000Z' and '1970-01-01T00:00:42.000Z'"), "{text}");
         let first = Gap::at(&gaps, 1).unwrap().to_string();
-        assert!(first.ends_with("the first second that can be restored is '1970-01-01T00:00:05.000Z'"));
+        assert!(first.ends_with("the earliest restorable time is '1970-01-01T00:00:05.000Z'"));
     }
 }

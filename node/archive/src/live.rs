@@ -113,7 +113,7 @@ enum Source {
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum Unmade {
     /// The store takes too long.
-    #[error("the archive does not have what was written by then")]
+    #[error("the archive is missing writes made before that time")]
     Unsent,
     /// The content cannot be kept while it is read.
     #[error(transparent)]
@@ -178,7 +178,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             this.shard.health().record(Job::ArchiveSnapshot, id, &made);
             if let Err(error) = made {
                 add(&this.counts.failures, 1);
-                tracing::warn!(partition = id.0, "a base is not stored: {error}");
+                tracing::warn!(partition = id.0, "cannot upload a snapshot: {error}");
             }
             drop(turn);
             this.bases.under_way.borrow_mut().remove(&id);

@@ -70,7 +70,7 @@ impl Health {
         trouble.words = error.to_string();
         if now_ms.saturating_sub(trouble.told_ms) >= TOLD_EVERY_MS {
             trouble.told_ms = now_ms;
-            tracing::warn!("an object store does not do its work: {error}");
+            tracing::warn!("object store request failed: {error}");
         }
     }
 }

@@ -58,10 +58,7 @@ impl<D: Disk, R: Runtime> Referee for ArchiveReferee<D, R> {
             let Some(partition) = archiver.shard.serving(row.id, row.generation) else { return };
             let storing = archiver.store_content(&partition, Shelf::Kept, None);
             if let Some(Err(error)) = unless(archiver.closing.closed(), storing).await {
-                tracing::warn!(
-                    partition = row.id.0,
-                    "a copy is replaced, and not kept in the archive: {error}"
-                );
+                tracing::warn!(partition = row.id.0, "cannot archive a replica before replacing it: {error}");
             }
         })
     }

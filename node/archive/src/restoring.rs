@@ -58,7 +58,7 @@ enum Unloaded {
     #[error(transparent)]
     Here(#[from] CreateError),
     /// Nobody has ordered it for a while.
-    #[error("nobody seems to want the partition any more")]
+    #[error("the control plane stopped requesting this partition's restore")]
     Unwanted,
 }
 
@@ -247,5 +247,5 @@ fn ended(rebuilt: Result<Rebuilt, RebuildError>, plan: &Plan) -> Result<(), Rebu
     if at.slot <= plan.end.slot && time <= plan.time {
         return Ok(());
     }
-    Err(ObjectError::Away("the archive has changed meanwhile".to_owned()).into())
+    Err(ObjectError::Away("the archive was modified concurrently".to_owned()).into())
 }

@@ -56,7 +56,7 @@ impl Runner {
         });
         let serve = async {
             if let Err(error) = empty(&desk.scratch).await {
-                tracing::warn!("what earlier rebuilds have left is not deleted: {error}");
+                tracing::warn!("cannot delete temporary files of earlier rebuilds: {error}");
             }
             while let Some(request) = requests.recv().await {
                 let (desk, shared) = (Rc::clone(&desk), Arc::clone(&shared));
@@ -147,7 +147,7 @@ impl<O: Objects, S: Objects, R: Runtime> Desk<O, S, R> {
         let corner = Corner { store: self.scratch.clone(), folder: format!("{number}/") };
         let rebuilt = self.archive().rebuild(&corner, wanted, self.rebuild_bytes_max, take).await;
         if let Err(error) = empty(&corner).await {
-            tracing::warn!("what a rebuild has left is not deleted: {error}");
+            tracing::warn!("cannot delete temporary files of a rebuild: {error}");
         }
         rebuilt
     }

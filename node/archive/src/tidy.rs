@@ -246,7 +246,7 @@ impl Retention {
             self.unsaved = 0;
             // A full store rejects this, and needs the deletions most.
             if let Err(error) = store.put(&retention_cursor(self.cluster), end_of(folder).into()).await {
-                tracing::warn!("the retention cursor is not saved: {error}");
+                tracing::warn!("cannot save the retention cursor: {error}");
             }
         }
     }

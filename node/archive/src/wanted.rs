@@ -70,7 +70,7 @@ pub struct Rebuilt {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Lacking {
     /// Later entries may still come.
-    #[error("the archive of partition {partition} goes up to slot {upto} only")]
+    #[error("the archive of partition {partition} ends at slot {upto}")]
     NotYet {
         /// The partition.
         partition: PartitionId,
@@ -88,7 +88,7 @@ pub enum Lacking {
         to: Slot,
     },
     /// It begins later than what is wanted.
-    #[error("the archive of partition {partition} begins later than that")]
+    #[error("the archive of partition {partition} starts after the requested point")]
     Earlier {
         /// The partition.
         partition: PartitionId,

@@ -110,11 +110,13 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             }
             Some(Err(error)) => Err(Unfinished::Failed(error.to_string())),
             None => Err(Unfinished::UnderWay(match self.courier.failing() {
-                Some((_, words)) => format!("partition {} waits for its archive: {words}", order.partition),
-                None if self.wishes.end_of(order).is_none() && !partition.open_transactions().is_empty() => {
-                    format!("partition {} waits for an open transaction", order.partition)
+                Some((_, words)) => {
+                    format!("partition {} is waiting for its archive: {words}", order.partition)
                 }
-                None => format!("partition {} is being sent to its archive", order.partition),
+                None if self.wishes.end_of(order).is_none() && !partition.open_transactions().is_empty() => {
+                    format!("partition {} is waiting for an open transaction", order.partition)
+                }
+                None => format!("partition {} is being uploaded to the archive", order.partition),
             })),
         }
     }

@@ -32,7 +32,7 @@ const TABLE: Named<'static> = Named { name: LEDGER, id: None };
 
 /// Why a transaction is not settled yet; it is tried again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("transaction {transaction:032x} is not settled: {reason}")]
+#[error("cannot resolve transaction {transaction:032x}: {reason}")]
 pub struct Unsettled {
     /// Its number.
     pub transaction: u128,

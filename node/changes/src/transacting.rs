@@ -119,7 +119,8 @@ pub async fn prepare_in<D: Disk, R: Runtime>(
 /// # Errors
 /// There are no actions.
 pub fn first_key<'a>(asked: &'a ArchivedPrepare<'_>) -> Result<&'a [u8], WriteError> {
-    let first = asked.actions.first().ok_or_else(|| malformed("a transaction has at least one action"))?;
+    let first =
+        asked.actions.first().ok_or_else(|| malformed("a transaction must have at least one action"))?;
     Ok(&first.key)
 }
 
@@ -135,7 +136,7 @@ fn action<'a>(asked: &'a ArchivedTransactAction<'_>) -> Result<Action<'a>, Write
         ActionKind::Put => Some(Change::Put(item.ok_or_else(|| lacks("its item"))?)),
         ActionKind::Delete => Some(Change::Delete),
         ActionKind::Update => {
-            let program = asked.program.as_deref().ok_or_else(|| lacks("its program"))?;
+            let program = asked.program.as_deref().ok_or_else(|| lacks("its expression"))?;
             let program = UpdateView::check(program).map_err(malformed)?;
             Some(Change::Update { program, key_item: item.ok_or_else(|| lacks("its key attributes"))? })
         }

@@ -95,7 +95,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             // The group may have no majority until that founder is made, and that is not done while it is held here.
             self.leader_of(row).await?;
         }
-        let hold = self.hold(partition, None).ok_or_else(|| waiting(row, "its members are being changed"))?;
+        let hold = self.hold(partition, None).ok_or_else(|| waiting(row, "its membership is changing"))?;
         self.carry_out(reign, row, &order, &hold).await
     }
 
@@ -167,7 +167,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 return Ok((at, members));
             }
         }
-        Err(waiting(row, "nobody leads it"))
+        Err(waiting(row, "it has no leader"))
     }
 
     /// Asks the members of a group one after the other, until one has an answer: the one that leads.

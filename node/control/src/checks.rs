@@ -25,7 +25,7 @@ pub(super) fn throughput(billing: &ArchivedBilling) -> Option<Throughput> {
 
 pub(super) fn check_tags(tags: &BTreeMap<String, String>) -> Result<(), ControlError> {
     if tags.len() > TAGS_MAX {
-        return Err(ControlError::Invalid(format!("a table has at most {TAGS_MAX} tags")));
+        return Err(ControlError::Invalid(format!("a table can have at most {TAGS_MAX} tags")));
     }
     let allowed = |(key, value): (&String, &String)| {
         (1..=TAG_KEY_CHARACTERS_MAX).contains(&key.chars().count())
@@ -35,7 +35,8 @@ pub(super) fn check_tags(tags: &BTreeMap<String, String>) -> Result<(), ControlE
         return Ok(());
     }
     Err(ControlError::Invalid(format!(
-        "the key of a tag has 1 to {TAG_KEY_CHARACTERS_MAX} characters, its value at most {TAG_VALUE_CHARACTERS_MAX}"
+        "a tag key must have 1 to {TAG_KEY_CHARACTERS_MAX} characters, and a tag value at most \
+         {TAG_VALUE_CHARACTERS_MAX}"
     )))
 }
 
@@ -44,7 +45,8 @@ pub(super) fn table_name(name: &str) -> Result<String, ControlError> {
         return Ok(name.to_owned());
     }
     Err(ControlError::Invalid(format!(
-        "a table's name has {TABLE_NAME_BYTES_MIN} to {TABLE_NAME_BYTES_MAX} of a-z, A-Z, 0-9, _, . and -"
+        "a table name must have {TABLE_NAME_BYTES_MIN} to {TABLE_NAME_BYTES_MAX} characters from a-z, A-Z, \
+         0-9, _, . and -"
     )))
 }
 
@@ -58,7 +60,7 @@ pub(super) fn read_schema(asked: &ArchivedCreateTable) -> Result<KeySchema, Cont
     let attribute = |archived: &key::ArchivedKeyAttribute| {
         let name = archived.name.to_string();
         if name.is_empty() || name.len() > KEY_ATTRIBUTE_NAME_BYTES_MAX {
-            let text = format!("the name of a key attribute has 1 to {KEY_ATTRIBUTE_NAME_BYTES_MAX} bytes");
+            let text = format!("a key attribute name must have 1 to {KEY_ATTRIBUTE_NAME_BYTES_MAX} bytes");
             return Err(ControlError::Invalid(text));
         }
         Ok(KeyAttribute { name, key_type: KeyType::from(&archived.key_type) })

@@ -66,7 +66,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let now_ns = self.parts.runtime.wall_ns();
         let time = time.unwrap_or(Timestamp(now_ns));
         if time.0 > now_ns + AHEAD_MAX.as_nanos() as u64 {
-            return Err(ControlError::Invalid("a table can be archived as of now or earlier".to_owned()));
+            return Err(ControlError::Invalid("a restore point cannot be in the future".to_owned()));
         }
         let parts = self.cut(&table, time, patience).await?;
         Ok(TableCut { row: encode_item(&table.to_attributes()), time, parts })

@@ -75,8 +75,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         while !self.catalogue.partition().reads_duties() {
             self.catalogue.reign()?;
             if self.parts.runtime.now_ns() - began_ns >= patience.as_nanos() as u64 {
-                let text = "indexes, streams, expiry and transactions can be used once all nodes are up, run this \
-                            version, and `evenkeel rollout --finish` was run";
+                let text = "indexes, streams, TTL and transactions require all nodes to be up on this version; \
+                     upgrade them, then run `evenkeel rollout --finish`";
                 return Err(ControlError::Invalid(text.to_owned()));
             }
             self.parts.runtime.sleep(RETRY_PAUSE).await;
@@ -115,7 +115,7 @@ fn invalid<T>(text: impl Into<String>) -> Result<T, ControlError> {
 }
 
 pub(super) fn malformed(error: RowError) -> ControlError {
-    ControlError::Invalid(format!("what the table shall do cannot be read: {error}"))
+    ControlError::Invalid(format!("cannot decode the table's index, stream and TTL settings: {error}"))
 }
 
 /// The duties with which a table begins.

@@ -65,7 +65,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         };
         let (again, partitions) = self.or_sweep(reign, writes).await?;
         drop(turn);
-        tracing::info!("table {} is laid out again: nodes were lost before it was made", again.name);
+        tracing::info!("placing table {} again: nodes were lost during its creation", again.name);
         self.sweep_in_background(reign);
         Ok(Some((again, partitions)))
     }

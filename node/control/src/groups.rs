@@ -113,7 +113,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let work = move |control: Rc<Control<D, R>>| async move {
             control.at_leisure(control.complete(reign)).await
         };
-        self.chore(reign, |control| &control.completing, "members that are not made yet", work);
+        self.chore(reign, |control| &control.completing, "creating pending replicas", work);
     }
 
     async fn complete(self: &Rc<Self>, reign: Reign) -> Result<(), StepError> {
@@ -132,7 +132,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         row: &PartitionRow,
     ) -> Result<(), StepError> {
         let hold = self.hold(row.id, None);
-        let hold = Rc::new(hold.ok_or_else(|| waiting(row, "its members are being changed"))?);
+        let hold = Rc::new(hold.ok_or_else(|| waiting(row, "its membership is changing"))?);
         // Until now members may have been replaced, or the group removed.
         let Some(row) = self.catalogue.partition_row(row.id).await?.map(Rc::new) else { return Ok(()) };
         let unmade = founders_of(&row).filter(|(row, one)| row.unmade.contains(&one.member));
@@ -205,7 +205,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let known: Vec<Seat> = state.iter().flat_map(|state| state.members.seats()).collect();
         if is_newer(&known, &row.replicas) {
             self.follow(reign, row, known).await?;
-            return Err(waiting(row, "it has other members by now"));
+            return Err(waiting(row, "its membership has changed"));
         }
         self.drop_at(seat.place, row.id, row.generation).await?;
         // Without the whole, nothing is split there any more.

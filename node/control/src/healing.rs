@@ -79,7 +79,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 if let Err(error) = taken {
                     // The next plan takes it up again, or does without.
                     control.survey.note_failure(&step, control.now_ms());
-                    tracing::debug!(?step, %error, "a step was not taken");
+                    tracing::debug!(?step, %error, "a repair step failed");
                 }
             });
         }
@@ -95,13 +95,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 let is_log = |seat: &Seat| seat.member == lost && seat.kind == MemberKind::Log;
                 let was = if row.replicas.iter().any(is_log) { "log replica" } else { "copy" };
                 tracing::debug!(
-                    "partition {partition} gets a new member on {to}, in the place of member {lost}, a {was}"
+                    "partition {partition} gets a new replica on {to}, replacing member {lost} ({was})"
                 );
                 Order::Replace(ReplaceMember { partition, generation, lost, to, kind })
             }
             Step::Grow { to, .. } => {
                 tracing::debug!(
-                    "partition {partition} grows to three members, with two on {} and {}",
+                    "partition {partition} grows to three replicas, adding {} and {}",
                     to[0],
                     to[1]
                 );

@@ -237,14 +237,16 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 }
                 Ok(false) => filling.left.push(row),
                 // It may have been split: the catalogue says what is there in its place.
-                Err(error) => tracing::debug!(%error, "a partition does not say what an index has of it"),
+                Err(error) => {
+                    tracing::debug!(%error, "a partition has not reported its index backfill progress")
+                }
             }
         }
         if are_done {
             return Ok(());
         }
         if self.closing.get() {
-            return Err(StepError::Waiting("the next control plane asks on".to_owned()));
+            return Err(StepError::Waiting("the next catalogue leader resumes polling".to_owned()));
         }
         // Nobody waits for the end of a pause when somebody else leads the catalogue.
         let deposed = self.catalogue.partition().until_leading(false);

@@ -111,7 +111,7 @@ pub enum ControlError {
     #[error("{0}")]
     Invalid(String),
     /// There is a table of this name.
-    #[error("table {0} exists already")]
+    #[error("table {0} already exists")]
     Exists(String),
     /// There is no table of this name.
     #[error("table {0} does not exist")]
@@ -125,10 +125,10 @@ pub enum ControlError {
         status: TableStatus,
     },
     /// One of the table's global indexes is being made or deleted.
-    #[error("an index of table {0} is being made or deleted; that has to end first")]
+    #[error("an index of table {0} is being created or deleted; wait for that to finish")]
     IndexUnderWay(String),
     /// There is a user of this name.
-    #[error("user {0} exists already")]
+    #[error("user {0} already exists")]
     UserExists(String),
     /// There is no user of this name.
     #[error("user {0} does not exist")]
@@ -138,12 +138,12 @@ pub enum ControlError {
     Protected(String),
     /// A node has come with a disk that is not the one on record.
     #[error(
-        "node {0} is known by another disk; what was promised from there is forgotten. \
-         Give the node a fresh id, an empty directory and `replaces = {0}`"
+        "node {0} is registered with a different disk, whose Paxos promises are lost. Give the node a fresh \
+         id, an empty directory and `replaces = {0}`"
     )]
     OtherDisk(NodeId),
     /// There is no such node.
-    #[error("node {0} does not exist; `evenkeel node list` shows those that do")]
+    #[error("node {0} does not exist; see `evenkeel node list`")]
     NodeNotFound(NodeId),
     /// A node is still needed.
     #[error("node {node} cannot be removed: {reason}")]
@@ -155,11 +155,11 @@ pub enum ControlError {
     },
     /// A node that was removed is to be used again.
     #[error(
-        "node {0} was removed from the cluster for good; give the machine a fresh id and an empty directory"
+        "node {0} was permanently removed from the cluster; give the machine a fresh id and an empty directory"
     )]
     Removed(NodeId),
     /// A node that another one has replaced is to be used again.
-    #[error("node {node} was replaced by node {heir} for good")]
+    #[error("node {node} was permanently replaced by node {heir}")]
     Replaced {
         /// The node.
         node: NodeId,
@@ -204,10 +204,10 @@ pub(crate) enum StepError {
     #[error("node {0} has not registered yet")]
     Unregistered(NodeId),
     /// A node is away.
-    #[error("node {0} is away")]
+    #[error("node {0} is unreachable")]
     Away(NodeId),
     /// Half of the founders of a new group can never be made.
-    #[error("partition {0} has lost its members before it began")]
+    #[error("partition {0} lost its replicas during creation")]
     Lost(PartitionId),
     /// A group has not caught up with the catalogue yet.
     #[error("{0}")]

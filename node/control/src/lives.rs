@@ -94,7 +94,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             recording.record(&recorded.map_err(|error| format!("recording node states: {error}")));
             self.draw_map();
             counting
-                .record(&self.keep_count(reign).await.map_err(|error| format!("counting copies: {error}")));
+                .record(&self.keep_count(reign).await.map_err(|error| format!("counting replicas: {error}")));
             let began_ns = self.parts.runtime.now_ns();
             let deposed = self.catalogue.partition().until_leading(false);
             if self.parts.runtime.within(NODES_LOOKED_AT_EVERY, deposed).await.is_some() {
@@ -121,10 +121,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             let Some((life, KnownNode { row, silent_ns, .. })) = next(id).zip(known) else { continue };
             match life {
                 NodeLife::Down => {
-                    tracing::warn!(
-                        "node {id} is down: it has been silent for {} s",
-                        silent_ns / 1_000_000_000
-                    );
+                    tracing::warn!("node {id} is down: no heartbeat for {} s", silent_ns / 1_000_000_000);
                 }
                 _ => tracing::info!("node {id} is {life}"),
             }
@@ -193,17 +190,17 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let is_down = known.life == NodeLife::Down || known.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64;
         let reason = if copies.all > 0 && !is_down {
             format!(
-                "it holds {}; `evenkeel node drain {id}` moves what it holds to other nodes",
+                "it holds {}; run `evenkeel node drain {id}` to move its replicas to other nodes",
                 count(copies.all, "copy", "copies")
             )
         } else if copies.last > 0 {
             format!(
-                "it holds the last copy of {}; bring the node back, or delete the tables concerned",
+                "it holds the last replica of {}; bring the node back, or delete the affected tables",
                 count(copies.last, "partition", "partitions")
             )
         } else if copies.deciding > 0 {
             format!(
-                "most members of {} would be gone for good; bring the node back, or delete the tables concerned",
+                "{} would permanently lose quorum; bring the node back, or delete the affected tables",
                 count(copies.deciding, "partition", "partitions")
             )
         } else {

@@ -125,5 +125,5 @@ pub trait Members {
 
 /// The answer of a shard that keeps no archive.
 fn no_archive<'a, T: 'a>(place: Place) -> Reply<'a, T> {
-    Box::pin(ready(Err(CallError::Refused { place, message: "it keeps no archive".to_owned() })))
+    Box::pin(ready(Err(CallError::Refused { place, message: "archiving is disabled there".to_owned() })))
 }

@@ -152,10 +152,7 @@ impl<R: Runtime> Keeper<R> {
             return Ok(());
         }
         let place = self.holders().first().copied().unwrap_or_default();
-        Err(CallError::Unreachable {
-            place,
-            reason: "this core does not follow the catalogue any more".to_owned(),
-        })
+        Err(CallError::Unreachable { place, reason: "this core no longer follows the catalogue".to_owned() })
     }
 
     /// Answers another keeper, who has given this much time for it. A question that waits is answered once something

@@ -72,7 +72,11 @@ async fn replace_if_missing<D: Disk, R: Runtime>(
     let is_missing = succession.runtime.within(MEMBER_ANSWERS_WITHIN, asking).await == Some(true);
     // A log replica would come before the very copy for which it has made room.
     if is_missing && !succession.is_changing(id) {
-        tracing::warn!("member {} of partition {id} is not on {}, and is replaced", seat.member, seat.place);
+        tracing::warn!(
+            "replica {} of partition {id} is missing from {}; replacing it",
+            seat.member,
+            seat.place
+        );
         let change = Change::Replace { lost: seat.member, to: seat.place, kind: seat.kind };
         // It goes on by itself. If it fails, the member is found again.
         let _ = succession.change(id, generation, change);

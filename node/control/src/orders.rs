@@ -163,7 +163,7 @@ pub fn partition_row(id: PartitionId, stored: &[u8]) -> Result<PartitionRow, Cre
     let row =
         PartitionRow::from_attributes(&view.to_attributes()).map_err(|error| fault(error.to_string()))?;
     if ![1, 3].contains(&row.founders.len()) {
-        return Err(fault("a group is founded by one member or three".to_owned()));
+        return Err(fault("a group must start with one or three members".to_owned()));
     }
     Ok(row)
 }
@@ -171,11 +171,11 @@ pub fn partition_row(id: PartitionId, stored: &[u8]) -> Result<PartitionRow, Cre
 /// Why a swap was refused.
 pub fn swap_fault(refused: &Refused) -> &'static str {
     match refused {
-        Refused::NotLeader(_) => "this member does not lead",
-        Refused::SwapPending => "a change of members is under way",
-        Refused::Full => "too much is under way",
+        Refused::NotLeader(_) => "this replica is not the leader",
+        Refused::SwapPending => "a membership change is in progress",
+        Refused::Full => "too many operations are in progress",
         Refused::BadSwap => {
-            "the member to be removed leads or is none, or the number of the new one is not free"
+            "the replica to remove is the leader or not a member, or the new replica id is taken"
         }
     }
 }

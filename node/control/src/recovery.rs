@@ -77,7 +77,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     ) -> Result<TableId, ControlError> {
         if let RecoveryChange::On(days) = change {
             if days.is_some_and(|days| !(1..=RECOVERY_DAYS_MAX).contains(&days)) {
-                let text = format!("a table can be restored for 1 to {RECOVERY_DAYS_MAX} days");
+                let text = format!("the recovery period must be 1 to {RECOVERY_DAYS_MAX} days");
                 return Err(ControlError::Invalid(text));
             }
             self.need_archive().await?;

@@ -50,7 +50,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         }
         let begun = Rejoining { reign, incarnation, fresh: None, is_done: false };
         self.rejoining.borrow_mut().insert(at, begun);
-        self.in_background(reign, format!("members on {at} that are lost"), move |control| async move {
+        self.in_background(reign, format!("replacing lost replicas on {at}"), move |control| async move {
             let known = control.rejoining(at, reign, incarnation).and_then(|known| known.fresh);
             let fresh = match known {
                 Some(fresh) => fresh,
@@ -115,8 +115,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         // Reported once, by the last round.
         for id in gone.iter().filter(|_| !replaced) {
             tracing::error!(
-                "the only copy of partition {id}, on {at}, is not whole; \
-                 `evenkeel partition recover {id} --accept-loss` has it go on without what it lacks"
+                "the only replica of partition {id}, on {at}, has lost data; run `evenkeel partition \
+                 recover {id} --accept-loss` to continue without it"
             );
         }
         Ok(replaced)

@@ -67,7 +67,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     pub(super) fn sweep_in_background(self: &Rc<Self>, reign: Reign) {
         let work =
             move |control: Rc<Control<D, R>>| async move { control.at_leisure(control.sweep(reign)).await };
-        self.chore(reign, |control| &control.sweeping, "members of deleted tables", work);
+        self.chore(reign, |control| &control.sweeping, "dropping replicas of deleted tables", work);
     }
 
     async fn sweep(self: &Rc<Self>, reign: Reign) -> Result<(), StepError> {
@@ -123,7 +123,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         rows.iter().for_each(|row| self.changes.stop(row.id));
         for row in &mut rows {
             let Some(hold) = self.hold(row.id, None) else {
-                return Err(waiting(row, "its members are being changed"));
+                return Err(waiting(row, "its membership is changing"));
             };
             holds.push(hold);
             // A member that is dropped now must not be made again.

@@ -99,8 +99,8 @@ impl Restores {
             let Restoring { partitions, loaded, whole, .. } = state;
             let waits = state.waits.first().map_or(String::new(), |waits| format!("; {waits}"));
             format!(
-                "table {table} is being restored: {loaded} of {partitions} partitions have their content, \
-                 {whole} enough copies{waits}"
+                "table {table} is being restored: {loaded} of {partitions} partitions loaded, {whole} \
+                 replicated{waits}"
             )
         };
         let failed = self.failed.borrow();
@@ -165,7 +165,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         }
         let parts: Vec<Part> = asked.parts.iter().map(Part::from).collect();
         if !tile(&parts) {
-            let text = "the parts of a table that is restored must have each key once, in order";
+            let text = "the key ranges of a restored table must be ordered and cover every key once";
             return Err(ControlError::Invalid(text.to_owned()));
         }
         if !table.duties.is_none() {
@@ -190,7 +190,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             let reason = failed.iter().find(|(failed, _)| *failed == name).map(|(_, reason)| reason.clone());
             let reason = reason.ok_or(ControlError::NotFound(name))?;
             return Ok(Restoring {
-                waits: vec![format!("it was given up: {reason}")],
+                waits: vec![format!("the restore was aborted: {reason}")],
                 ..Restoring::default()
             });
         };
@@ -226,8 +226,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             }
             self.catalogue.reign()?;
             if self.parts.runtime.now_ns() - began_ns >= patience.as_nanos() as u64 {
-                let text = "tables can be restored once all nodes run this version and have the same section \
-                            [archive] in their files";
+                let text = "restoring requires all nodes to run this version with the same [archive] section";
                 return Err(ControlError::Unsupported(text.to_owned()));
             }
             self.parts.runtime.sleep(RETRY_PAUSE).await;
@@ -261,15 +260,16 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         loop {
             let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
             let now = self.catalogue.table(&table.name).await?.filter(is_same);
-            let now =
-                now.ok_or_else(|| StepError::Waiting(format!("table {} is another one", table.name)))?;
+            let now = now.ok_or_else(|| {
+                StepError::Waiting(format!("table {} is no longer the table being restored", table.name))
+            })?;
             let nodes = self.reports.nodes(self.parts.runtime.now_ns());
             let copies = copies_wanted(&nodes);
             let look = Look { table: now, copies, lost: self.given_up(), loaded: &loaded };
             let mut state = self.load_groups(reign, &look).await?;
             if state.whole < state.loaded && zones_up(&nodes) < copies {
                 // A group takes its second and third member in together.
-                state.waits.push(format!("other copies need nodes that are up in {copies} zones"));
+                state.waits.push(format!("replication requires running nodes in {copies} zones"));
             }
             if state.whole == state.partitions {
                 self.restores.under_way.borrow_mut().remove(&look.table.name);
@@ -277,7 +277,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             }
             self.restores.under_way.borrow_mut().insert(look.table.name, state);
             if self.closing.get() {
-                return Err(StepError::Waiting("the next control plane goes on".to_owned()));
+                return Err(StepError::Waiting("the next catalogue leader resumes the restore".to_owned()));
             }
             self.catalogue.check(reign)?;
             // Nobody waits for the end of a pause when somebody else leads the catalogue.
@@ -321,7 +321,9 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         if let Some(lost) = loaders(&row.founders).iter().find(is_lost).filter(|_| !has_grown(row)) {
             self.begin_elsewhere(reign, &look.table, row, source).await?;
             let node = lost.place.node;
-            return Ok(Stage::Begins(format!("partitions begin anew that were on node {node}")));
+            return Ok(Stage::Begins(format!(
+                "restarting the restore of partitions that were on node {node}"
+            )));
         }
         if !self.has_content(row, look) {
             let orders = loaders(&row.founders).iter().map(|one| self.take_in(reign, row, one.place, source));
@@ -446,7 +448,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let turn = self.turn_of(&table.name).await?;
         let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
         let Some(now) = self.catalogue.table(&table.name).await?.filter(is_same) else { return Ok(()) };
-        tracing::error!("table {} is not restored: {reason}", now.name);
+        tracing::error!("restore of table {} failed: {reason}", now.name);
         self.restores.fail(&now.name, reason);
         let now = self.give_up(reign, now).await?;
         drop(turn);
@@ -457,7 +459,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Deletes what is said of partitions whose tables are not being made any more.
     pub(super) fn forget_origins_in_background(self: &Rc<Self>, reign: Reign) {
-        let what = "what partitions have begun with".to_owned();
+        let what = "deleting records of finished restores".to_owned();
         self.in_background(reign, what, move |control| async move { control.forget_origins(reign).await });
     }
 

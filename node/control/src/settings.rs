@@ -44,7 +44,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Tells all partitions that may not know the settings of their tables.
     pub(super) fn tell_all_settings_in_background(self: &Rc<Self>, reign: Reign) {
-        let what = "settings that partitions may not know".to_owned();
+        let what = "sending table settings to partitions".to_owned();
         self.in_background(reign, what, move |control| async move { control.tell_all_settings(reign).await });
     }
 

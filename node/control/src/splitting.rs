@@ -66,7 +66,7 @@ impl Splits {
     fn end(&self, halves: [PartitionId; 2]) {
         let mut under_way = self.under_way.borrow_mut();
         let at = under_way.iter().position(|split| split.halves == halves);
-        under_way.swap_remove(at.expect("it has begun"));
+        under_way.swap_remove(at.expect("it has started"));
     }
 }
 
@@ -145,7 +145,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let Some((row, split)) = self.still_to_be_split(table, id).await? else { return Ok(()) };
         // Nobody changes the members of the group meanwhile.
         let hold = hold.or_else(|| self.hold(id, None));
-        let _hold = hold.ok_or_else(|| waiting(&row, "its members are being changed"))?;
+        let _hold = hold.ok_or_else(|| waiting(&row, "its membership is changing"))?;
         let halves = self.order_split(&row, &split).await?;
         let turn = self.turn_of(table).await?;
         self.catalogue.check(reign)?;
@@ -218,7 +218,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             }
             if let Err(error) = control.lead_elsewhere(reign, &halves[1]).await {
                 // Placement evens leads out sooner or later.
-                tracing::debug!(%error, "both halves are led by one core");
+                tracing::debug!(%error, "both child partitions are led by the same core");
             }
         });
     }
@@ -239,7 +239,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             return Ok(());
         }
         let hold = self.hold(half.id, None);
-        let hold = hold.ok_or_else(|| waiting(half, "its members are being changed"))?;
+        let hold = hold.ok_or_else(|| waiting(half, "its membership is changing"))?;
         let order = Order::Lead(PassLead { partition: half.id, generation: half.generation, to });
         self.carry_out(reign, half, &order, &hold).await
     }

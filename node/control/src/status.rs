@@ -331,7 +331,7 @@ fn without_room(node: &KnownNode) -> Option<String> {
     let (id, all) = (node.row.id, node.shards.len());
     let where_so = if full < all { format!(" on {full} of its {all} shards") } else { String::new() };
     let is_so = full > 0 && node.life == NodeLife::Up;
-    is_so.then(|| format!("node {id} has no room for further copies{where_so}"))
+    is_so.then(|| format!("node {id} has no space for more replicas{where_so}"))
 }
 
 /// How many copies a partition gets on these nodes, those that are on their way up among them.

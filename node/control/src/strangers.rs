@@ -242,7 +242,7 @@ async fn see_to<D: Disk, R: Runtime>(
     if !is_needless || !is_alone || succession.is_closing() {
         return None;
     }
-    tracing::debug!(partition = id.0, member = partition.member().0, "a member that nobody needs is dropped");
+    tracing::debug!(partition = id.0, member = partition.member().0, "dropping an orphaned replica");
     let dropped = drop_member(succession, &partition).await;
     let dropped = dropped.map_err(|error| format!("dropping an orphaned replica: {error}"));
     partition.health().record(Job::Membership, id, &dropped);

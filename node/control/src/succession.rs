@@ -228,7 +228,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         let partition = self.led(order.partition, order.generation)?;
         match partition.member() == order.to || partition.pass_lead(order.to) {
             true => Ok(()),
-            false => Err(Unfinished::Failed(format!("member {} cannot lead now", order.to))),
+            false => Err(Unfinished::Failed(format!("replica {} cannot become leader now", order.to))),
         }
     }
 
@@ -270,18 +270,20 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             return Ok(());
         }
         if matches!(change, Change::Replace { lost, .. } if lost == partition.member()) {
-            return Err(Unfinished::Forbidden("the leader hands over before it goes".to_owned()));
+            return Err(Unfinished::Forbidden(
+                "the leader is transferring leadership before its removal".to_owned(),
+            ));
         }
         self.check_zones(&members, &change)?;
         self.check_room(id, &change).map_err(Unfinished::Failed)?;
         let away = change.needs(&members).into_iter().find(|node| self.shard.is_silent(*node));
         if let Some(node) = away.filter(|_| change.is_urgent()) {
             // A copy may have to come first, and must not wait for this.
-            return Err(Unfinished::UnderWay(format!("node {node} is away")));
+            return Err(Unfinished::UnderWay(format!("node {node} is unreachable")));
         }
         let now_ns = self.runtime.now_ns();
         let mut under_way = self.under_way.borrow_mut();
-        let (mut failures, mut report) = (0, Unfinished::UnderWay("it has begun".to_owned()));
+        let (mut failures, mut report) = (0, Unfinished::UnderWay("it has started".to_owned()));
         if let Some(former) = under_way.get(&id) {
             let is_same = former.change == change;
             match &former.failure {
@@ -297,10 +299,10 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             }
         }
         if self.closing.get() || change.is_urgent() && stand_ins(&under_way) >= STAND_INS_AT_ONCE {
-            return Err(Unfinished::UnderWay("others have their turn first".to_owned()));
+            return Err(Unfinished::UnderWay("queued behind other membership changes".to_owned()));
         }
         let number = self.begun.replace(self.begun.get() + 1);
-        let (stage, made) = ("a number is being reserved for the new member", Vec::new());
+        let (stage, made) = ("reserving an id for the new replica", Vec::new());
         let begun = UnderWay { number, change, stage, made, failure: None, failures, again_at_ns: 0 };
         under_way.insert(id, begun);
         drop(under_way);
@@ -323,7 +325,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
                 || others.any(|seat| zone_of(&seat.place).is_ok_and(|other| other == zone))
             {
                 return Err(Unfinished::Forbidden(format!(
-                    "zone {zone} would have two members of the group"
+                    "zone {zone} would have two replicas of the partition"
                 )));
             }
             zones.push(zone);
@@ -336,7 +338,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         let full = self.full.borrow().get(&id).copied();
         let full = full.filter(|(_, until_ns)| self.runtime.now_ns() < *until_ns && !change.is_urgent());
         match full.filter(|(at, _)| change.places().contains(at)) {
-            Some((at, _)) => Err(format!("{at} has no room for the copy")),
+            Some((at, _)) => Err(format!("{at} has no space for the replica")),
             None => Ok(()),
         }
     }
@@ -348,7 +350,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             self.ended.notify_one();
         });
         let id = partition.row().id;
-        tracing::debug!(partition = id.0, ?change, "members are being changed");
+        tracing::debug!(partition = id.0, ?change, "membership change in progress");
         let done = self.bring_in(&partition, change, number).await;
         if done.is_ok() && change != Change::Settle {
             // The copy is back, or it is gone.
@@ -359,7 +361,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         self.shard.health().record(Job::Membership, id, &done);
         match done {
             Err(failure) if self.is_here(&partition) => {
-                tracing::debug!(partition = id.0, ?change, "members are not changed: {failure}");
+                tracing::debug!(partition = id.0, ?change, "membership change failed: {failure}");
                 let pause = CHANGE_AGAIN_AFTER.saturating_mul(1 << present.failures.min(16));
                 let pause_ns = pause.min(CHANGE_AGAIN_AFTER_MAX).as_nanos() as u64;
                 present.again_at_ns = self.runtime.now_ns() + pause_ns;
@@ -398,13 +400,13 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
                 self.make_room(partition, lost, number).await?;
             }
         }
-        self.note_stage(id, number, "the new member is being made");
+        self.note_stage(id, number, "creating the new replica");
         for seat in &seats {
             self.make(partition, seat).await?;
         }
         self.note_made(id, number, &seats);
         let is_unmade = self.moves_unmade(partition, &change);
-        self.note_stage(id, number, "the new member learns the log and copies the content");
+        self.note_stage(id, number, "the new replica is receiving the log and a snapshot");
         loop {
             // Members take time to be made. Whatever has begun since must not be undone.
             self.check_current(partition, number)?;
@@ -461,7 +463,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
                 break;
             }
             if self.runtime.now_ns() >= until_ns {
-                return Err("the group cannot do without its log replica yet".to_owned());
+                return Err("the group still needs its log replica".to_owned());
             }
         }
         let (partition, generation, member) = (row.id, row.generation, Some(lost.member));
@@ -514,7 +516,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
                 return Ok(());
             }
             if partition.reign() != reign {
-                return Err("the group has another leader now".to_owned());
+                return Err("the group's leader has changed".to_owned());
             }
             self.check_current(partition, number)?;
             let now_ns = self.runtime.now_ns();
@@ -522,10 +524,10 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             heard_ns = if silent.is_some() { heard_ns } else { now_ns };
             if let Some(&node) = silent.filter(|_| now_ns - heard_ns >= JOIN_SILENCE_MAX.as_nanos() as u64) {
                 self.avoid(node);
-                return Err(format!("node {node} is away"));
+                return Err(format!("node {node} is unreachable"));
             }
             if is_log && now_ns - began_ns >= STAND_IN_JOINS_WITHIN.as_nanos() as u64 {
-                return Err("the log replica is not taken in".to_owned());
+                return Err("cannot add the log replica".to_owned());
             }
             if now_ns - asked_ns >= JOIN_ASKED_EVERY.as_nanos() as u64 {
                 asked_ns = now_ns;
@@ -545,7 +547,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     async fn check_presence(&self, partition: &Partition<D, R>, seats: &[Seat]) -> Result<(), String> {
         for seat in seats {
             if self.is_missing(partition, seat).await {
-                return Err(format!("member {} is not on {} any more", seat.member, seat.place));
+                return Err(format!("replica {} is no longer on {}", seat.member, seat.place));
             }
         }
         Ok(())
@@ -584,7 +586,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         let present = under_way.get(&id).filter(|present| present.number == number);
         match present.filter(|_| self.is_here(partition) && !self.closing.get()) {
             Some(present) => self.check_room(id, &present.change),
-            None => Err("something more urgent came up".to_owned()),
+            None => Err("preempted by a more urgent change".to_owned()),
         }
     }
 

@@ -296,14 +296,14 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     /// follows.
     async fn open_when_told(self: &Rc<Self>, reign: Reign, table: &TableRow) -> Result<(), StepError> {
         let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
-        let what = format!("duties of table {name}");
+        let what = format!("index, stream and TTL settings of table {name}");
         let open = move |control: Rc<Control<D, R>>| {
             let name = Rc::clone(&name);
             async move { control.tell_and_open(reign, id, &name).await }
         };
         match self.until_done(reign, &what, open).await {
             true => Ok(()),
-            false => Err(StepError::Waiting(format!("{what}: the next control plane goes on"))),
+            false => Err(StepError::Waiting(format!("{what}: left to the next catalogue leader"))),
         }
     }
 
@@ -314,7 +314,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         self.tell_groups(&active).await?;
         let _turn = self.turn_of(name).await?;
         if self.catalogue.table(name).await? != Some(table) {
-            return Err(StepError::Waiting(format!("table {name} has changed meanwhile")));
+            return Err(StepError::Waiting(format!("table {name} was modified concurrently")));
         }
         self.catalogue.put_table(reign, &active).await?;
         self.catalogue.put_told(reign, ToldRow { table: id, version: active.version }).await?;

@@ -72,7 +72,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 }
 
 fn user_name(asked: &str) -> Result<&str, ControlError> {
-    let text = "a user's name has 1 to 64 of a-z, A-Z, 0-9, +, =, comma, ., @, _ and -";
+    let text = "a user name must have 1 to 64 characters from a-z, A-Z, 0-9, +, =, comma, ., @, _ and -";
     match is_user_name(asked) {
         true => Ok(asked),
         false => Err(ControlError::Invalid(text.to_owned())),
@@ -84,11 +84,11 @@ fn access_key(asked: &ArchivedNewAccessKey, created_ms: u64) -> Result<AccessKey
     let is_id = (1..=ACCESS_KEY_ID_BYTES_MAX).contains(&id.len())
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
     if !is_id {
-        let text = format!("an access key's id has 1 to {ACCESS_KEY_ID_BYTES_MAX} letters and digits");
+        let text = format!("an access key id must have 1 to {ACCESS_KEY_ID_BYTES_MAX} letters and digits");
         return Err(ControlError::Invalid(text));
     }
     if asked.sealed_secret.len() > SEALED_SECRET_BYTES_MAX {
-        let text = format!("a sealed secret has at most {SEALED_SECRET_BYTES_MAX} bytes");
+        let text = format!("an encrypted secret is limited to {SEALED_SECRET_BYTES_MAX} bytes");
         return Err(ControlError::Invalid(text));
     }
     Ok(AccessKeyRow { id: id.to_owned(), sealed_secret: asked.sealed_secret.to_vec(), created_ms })

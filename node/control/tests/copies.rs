@@ -41,7 +41,7 @@ fn a_copy_for_which_one_node_has_no_room_is_made_on_another() {
         groups(cluster).get(&id).is_some_and(is_there)
     };
     assert!(cluster.until(PATIENCE, has_moved).is_some(), "{:?}", groups(&cluster)[&id]);
-    let expected = format!("node {} has no room for further copies", full.node);
+    let expected = format!("node {} has no space for more replicas", full.node);
     let says_so = |cluster: &Cluster| {
         let state = cluster.run(cluster.control().describe_cluster());
         state.is_ok_and(|state| state.waiting.contains(&expected))

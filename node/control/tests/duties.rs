@@ -255,7 +255,7 @@ fn the_ledger_is_made_once_and_no_user_reaches_it() {
     assert_eq!(ledger.duties.expiry, Some(Expiry { attribute: "gone_at".to_owned() }));
     world.check_told(&ledger);
     let deleted = world.run(world.control.delete_table(LEDGER, PATIENCE));
-    assert!(deleted.is_err_and(|error| error.to_string().starts_with("a table's name has")));
+    assert!(deleted.is_err_and(|error| error.to_string().starts_with("a table name must have")));
 }
 
 #[test]

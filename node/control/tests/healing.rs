@@ -672,7 +672,7 @@ fn of_two_nodes_that_are_down_only_one_is_removed_if_a_group_has_members_on_both
     let removals = [5, 6].map(|node| control.change_node(NodeId(node), NodeChange::Remove));
     let removed = cluster.run(all_of(removals)).into_iter();
     let refused: Vec<String> = removed.filter_map(Result::err).map(|error| error.to_string()).collect();
-    assert!(refused.len() == 1 && refused[0].contains("would be gone for good"), "{refused:?}");
+    assert!(refused.len() == 1 && refused[0].contains("would permanently lose quorum"), "{refused:?}");
 }
 
 #[test]

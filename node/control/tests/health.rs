@@ -112,7 +112,7 @@ fn quarantined_replicas_are_named_and_do_not_permit_removing_the_last_copy() {
     cluster.pass(15 * SECOND);
     let remove = || cluster.run(cluster.control().change_node(NodeId(3), NodeChange::Remove));
     let refusal = remove().unwrap_err().to_string();
-    assert!(refusal.contains("last copy of 1 partition"), "{refusal}");
+    assert!(refusal.contains("last replica of 1 partition"), "{refusal}");
     quarantine(&cluster, None);
     remove().unwrap();
 }

@@ -62,7 +62,7 @@ impl World {
 #[test]
 fn an_index_is_active_once_each_partition_has_filled_it_and_nothing_else_is_begun_before() {
     let world = World::with_slow_index();
-    let under_way = "an index of table orders is being made or deleted; that has to end first";
+    let under_way = "an index of table orders is being created or deleted; wait for that to finish";
     assert_eq!(world.update(adding("byOther")).map(drop), Err(under_way.to_owned()));
     let deleted = world.run(world.control.delete_table(TABLE, PATIENCE));
     assert_eq!(deleted.map_err(|error| error.to_string()), Err(under_way.to_owned()));

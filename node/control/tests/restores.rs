@@ -197,7 +197,7 @@ fn a_restored_table_is_open_once_all_its_copies_are_there() {
     assert_eq!((now.partitions, now.loaded, now.whole), (3, 0, 0));
     assert_eq!((now.bytes_done, now.bytes), (120_000_000, 300_000_000), "{TAKING_IN}");
     let lines = cluster.run(cluster.control().describe_cluster()).unwrap().waiting;
-    let line = "table orders-again is being restored: 0 of 3 partitions have their content, 0 enough copies";
+    let line = "table orders-again is being restored: 0 of 3 partitions loaded, 0 replicated";
     assert!(lines.iter().any(|waits| waits == line), "{lines:?}");
 
     archive.is_slow.set(false);
@@ -271,7 +271,7 @@ fn a_restore_that_has_begun_with_three_zones_waits_for_the_one_that_is_lost_and_
     cluster.network.archive.is_slow.set(false);
     let says_why = |cluster: &Cluster| {
         let state = cluster.run(cluster.control().ask_restore(COPY));
-        let why = "other copies need nodes that are up in 3 zones";
+        let why = "replication requires running nodes in 3 zones";
         state.is_ok_and(|state| state.waits.iter().any(|waits| waits == why))
     };
     assert!(cluster.until(REPLACE_AFTER / 2, says_why).is_some());
@@ -411,7 +411,7 @@ fn a_table_goes_if_the_archive_lacks_what_it_should_begin_with() {
     };
     assert!(cluster.until(PATIENCE, is_gone).is_some());
     let state = cluster.run(cluster.control().ask_restore(COPY)).unwrap();
-    assert_eq!(state.waits, [format!("it was given up: {LACKING}")]);
+    assert_eq!(state.waits, [format!("the restore was aborted: {LACKING}")]);
 
     cluster.network.archive.is_lost.set(false);
     restore(&cluster, COPY, &parts, SECOND).unwrap();

@@ -205,7 +205,7 @@ fn a_node_is_drained_and_kept_on_and_not_removed_while_it_is_needed() {
 
     runtime.pass(disk, Duration::from_secs(12));
     let refused = world.change(1, NodeChange::Remove).unwrap_err().to_string();
-    assert!(refused.contains("the last copy of 1 partition"), "{refused}");
+    assert!(refused.contains("the last replica of 1 partition"), "{refused}");
     assert!(matches!(world.change(9, NodeChange::Drain), Err(ControlError::NodeNotFound(NodeId(9)))));
 
     (0..2).for_each(|shard| drop(runtime.block_on(disk, control.hear(&word(shard, 0))).unwrap()));
@@ -295,5 +295,5 @@ fn a_user_keeps_its_rights_and_its_pass_when_its_access_keys_change() {
     assert!(matches!(set("ann", Some(key("A3")), None, None), Err(ControlError::UserExists(_))));
     assert!(matches!(set("bob", None, Some("read"), None), Err(ControlError::UserNotFound(_))));
     let wrong = set("ann", None, Some("reed"), None).unwrap_err().to_string();
-    assert!(wrong.contains("\"reed\" is no right"), "{wrong}");
+    assert!(wrong.contains("\"reed\" is not a permission"), "{wrong}");
 }

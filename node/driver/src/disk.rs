@@ -147,7 +147,7 @@ impl UringDisk {
         tracing::debug!(directory = %directory.display(), ?strategy, ?self_test, "disk opened");
         let append_mode = match strategy {
             _ if cfg!(evenkeel_unflushed) => {
-                tracing::warn!("built without flushes: what is acknowledged is lost with the power");
+                tracing::warn!("built without disk flushes: acknowledged writes are lost on power failure");
                 WriteMode::Plain
             }
             SyncStrategy::Linked => WriteMode::Linked,

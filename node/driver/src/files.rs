@@ -112,7 +112,7 @@ pub fn open(directory: &Path, file: FileId) -> io::Result<OwnedFd> {
             Err(TryLockError::WouldBlock) if start.elapsed() > EARLIER_WRITES_WAIT => {
                 return Err(io::Error::new(
                     io::ErrorKind::ResourceBusy,
-                    "writes of an earlier process are still under way, or another process has locked the file",
+                    "writes of an earlier process are still in flight, or another process has locked the file",
                 ));
             }
             Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(1)),

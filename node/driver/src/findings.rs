@@ -13,7 +13,7 @@ use crate::{
 use std::{fmt, io, path::Path, time::Duration};
 
 const NO_NODE: &str = "No storage node can run here";
-const NO_CORE: &str = "Another core of a node cannot be started";
+const NO_CORE: &str = "The node cannot start another core";
 const NO_DATA: &str = "No storage node can keep its data there";
 const RAISE_MEMLOCK: &str =
     "LimitMEMLOCK= of a systemd unit, --ulimit memlock= of a container, ulimit -l of a shell";
@@ -128,7 +128,7 @@ pub fn io_uring(refused: Option<&io::Error>, guards: Guards, limits: Limits) -> 
              SystemCallFilter= of the systemd unit",
         ),
         (Some(libc::ENOSYS), _) => found("").fatal(NO_NODE, "Use Linux 6.1 or later, built with io_uring"),
-        _ => found("").fatal(NO_NODE, "Look for the reason in the kernel's log (dmesg)"),
+        _ => found("").fatal(NO_NODE, "Check the kernel log (dmesg) for the cause"),
     }
 }
 
@@ -140,7 +140,7 @@ pub fn locked_memory(limit_bytes: u64, is_exempt: bool, cores: usize) -> Finding
     if limit_bytes < MEMLOCK_BYTES_MIN {
         found.fatal(NO_NODE, remedy())
     } else if limit_bytes < wanted && !is_exempt {
-        found.poor("Some cores cannot register their log buffers, and writes cost them more time", remedy())
+        found.poor("Some cores cannot register their WAL buffers, so writes use more CPU", remedy())
     } else {
         found
     }
@@ -151,9 +151,12 @@ pub fn open_files(limit: u64, least: u64, wanted: u64) -> Finding {
     let found = Finding::good("open files", most(limit, |files| files.to_string()));
     let remedy = || format!("Raise the limit to {wanted}: {RAISE_FILES}");
     if limit < least {
-        found.fatal("The process runs out of files, and then its writes or connections fail", remedy())
+        found.fatal(
+            "The process will run out of file descriptors, and writes or connections will fail",
+            remedy(),
+        )
     } else if limit < wanted {
-        found.poor("Not all connections that the configuration allows can be open", remedy())
+        found.poor("The configured connection limit cannot be reached", remedy())
     } else {
         found
     }
@@ -167,7 +170,7 @@ pub fn socket_buffers(receive_bytes: usize, send_bytes: usize) -> Finding {
         return found;
     }
     found.poor(
-        "Under load datagrams are lost and sent again, which delays requests",
+        "Under load, datagrams are dropped and retransmitted, which delays requests",
         sysctl(&format!("net.core.rmem_max and net.core.wmem_max to {SOCKET_BUFFER_BYTES}")),
     )
 }
@@ -191,20 +194,20 @@ pub fn processors(allowed: usize, granted: usize, shards: usize) -> Finding {
     }
     let remedy = match has_quota {
         true => format!("Raise the quota to {shards}: CPUQuota= of a systemd unit, --cpus of a container"),
-        false => format!("Use a machine with {shards} processors, or make a new node with fewer shards"),
+        false => format!("Use a machine with {shards} CPUs, or create a new node with fewer shards"),
     };
-    found.poor("Shards share processors and wait for each other, which delays requests", remedy)
+    found.poor("Shards compete for CPUs, which delays requests", remedy)
 }
 
 /// The memory that a process may use, and how much of it the named settings give away.
 pub fn memory(allowed_bytes: u64, given_bytes: u64, settings: &str) -> Finding {
     let (allowed, given) = (size(allowed_bytes), size(given_bytes));
-    let found = Finding::good("memory", format!("{allowed}, of which {settings} may take {given}"));
+    let found = Finding::good("memory", format!("{allowed}, of which {settings} may use {given}"));
     if given_bytes <= allowed_bytes {
         return found;
     }
     let remedy = format!("Lower {settings}, or give the process more memory");
-    found.fatal("The system ends the process when it uses more than there is", remedy)
+    found.fatal("The kernel kills the process when it runs out of memory", remedy)
 }
 
 /// The kernel's clock source, the others that it has, and how long it takes to read the clock.
@@ -217,22 +220,22 @@ pub fn clock_source(name: &str, available: &str, reading_ns: u64) -> Finding {
         |clock: &&str| *clock != name && available.split_whitespace().any(|other| other == *clock);
     let remedy = match FAST_CLOCKS.into_iter().find(is_better) {
         Some(better) => format!(
-            "Write {better} to /sys/devices/system/clocksource/clocksource0/current_clocksource, and \
-             clocksource={better} into the kernel's command line so that it stays"
+            "Write {better} to /sys/devices/system/clocksource/clocksource0/current_clocksource, and add \
+             clocksource={better} to the kernel command line to persist it"
         ),
-        None => "Look in the kernel's log (dmesg) for why it does not use a faster clock source".to_owned(),
+        None => "Check the kernel log (dmesg) for why no faster clock source is used".to_owned(),
     };
-    found.poor("Each request reads the clock many times, and takes longer", remedy)
+    found.poor("Every request reads the clock many times, so latency increases", remedy)
 }
 
 /// Whether a time service keeps the clock right; `None` if the kernel does not say.
 pub fn time_service(is_synchronised: Option<bool>) -> Finding {
     let found = |measured: &str| Finding::good("time service", measured);
     match is_synchronised {
-        None => found("cannot be seen through a seccomp filter"),
-        Some(true) => found("keeps the clock right"),
+        None => found("unknown: blocked by a seccomp filter"),
+        Some(true) => found("clock is synchronised"),
         Some(false) => found("none").poor(
-            "The clock drifts. In the end signed requests are refused, and certificates count as expired",
+            "The clock will drift until signed requests are rejected and certificates appear expired",
             "Run chrony or systemd-timesyncd on this machine; for a container, on its host",
         ),
     }
@@ -240,13 +243,13 @@ pub fn time_service(is_synchronised: Option<bool>) -> Finding {
 
 /// How long it takes until an idle core hears of a packet.
 pub fn wake_ups(median: Duration, kernel: &str) -> Finding {
-    let found = Finding::good("wake-ups", format!("{} until an idle core hears of a packet", spent(median)));
+    let found = Finding::good("wake-ups", format!("{} for a packet to wake an idle core", spent(median)));
     if median <= Duration::from_millis(WAKE_UP_SLOW_MS) {
         return found;
     }
     let remedy = format!(
-        "Look again when no other program keeps the processors busy. If it is as slow then, Linux {kernel} wakes \
-         io_uring programs late: use another kernel, for example 6.18.44"
+        "Check again while the CPUs are idle. If it is still slow, Linux {kernel} wakes io_uring programs \
+         late: use another kernel, for example 6.18.44"
     );
     found.poor("Every request to an idle core takes at least that much longer", remedy)
 }
@@ -255,15 +258,16 @@ pub fn wake_ups(median: Duration, kernel: &str) -> Finding {
 pub fn data_directory(directory: &Path, is_in_memory: bool) -> Finding {
     let directory = directory.display();
     match is_in_memory {
-        false => Finding::good("data directory", format!("{directory} takes direct IO")),
+        false => Finding::good("data directory", format!("{directory} supports direct IO")),
         true => Finding::good("data directory", format!("{directory} is in memory"))
-            .poor("Its data are lost with the power", "Choose a directory on a disk"),
+            .poor("Its data is lost on power failure", "Choose a directory on a disk"),
     }
 }
 
 /// A directory whose file system refuses direct IO.
 pub fn no_direct_io(directory: &Path, refused: &io::Error) -> Finding {
-    let measured = format!("the file system of {} refuses direct IO ({refused})", directory.display());
+    let measured =
+        format!("the file system of {} does not support direct IO ({refused})", directory.display());
     Finding::good("data directory", measured).fatal(NO_DATA, "Choose a directory on ext4 or xfs")
 }
 
@@ -272,29 +276,33 @@ pub fn unusable_directory(directory: &Path, refused: &io::Error) -> Finding {
     let found =
         Finding::good("data directory", format!("{} cannot be used ({refused})", directory.display()));
     match refused.kind() {
-        io::ErrorKind::StorageFull => found
-            .fatal("New nodes cannot start there, and others only read and delete", "Make room on the disk"),
-        io::ErrorKind::PermissionDenied => found
-            .fatal(NO_DATA, "Let the user of this process read and write it, or choose another directory"),
+        io::ErrorKind::StorageFull => found.fatal(
+            "New nodes cannot start there, and existing nodes serve only reads and deletes",
+            "Free up disk space",
+        ),
+        io::ErrorKind::PermissionDenied => found.fatal(
+            NO_DATA,
+            "Give this process's user read and write permission, or choose another directory",
+        ),
         _ => found.fatal(NO_DATA, "Choose another directory, or remove the cause"),
     }
 }
 
 /// How long the disk takes to make a block durable.
 pub fn flushes(median: Duration, tail: Duration) -> Finding {
-    let measured = format!("half take at most {}, nearly all {}", spent(median), spent(tail));
+    let measured = format!("median {}, tail {}", spent(median), spent(tail));
     let found = Finding::good("flushes", measured);
     if median <= Duration::from_millis(FLUSH_SLOW_MS) {
         return found;
     }
     found.poor(
         "Every write waits for flushes, and takes at least that long",
-        "Use an SSD that is protected against power loss, and keep other programs off it",
+        "Use a dedicated SSD with power-loss protection",
     )
 }
 
 fn sysctl(setting: &str) -> String {
-    format!("Set {setting} with sysctl, and in a file in /etc/sysctl.d so that it stays")
+    format!("Set {setting} with sysctl, and persist it in a file in /etc/sysctl.d")
 }
 
 fn most(limit: u64, shown: impl Fn(u64) -> String) -> String {

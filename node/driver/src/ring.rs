@@ -125,8 +125,8 @@ impl Ring {
             Ok(()) => pool.set_registered(),
             Err(error) => tracing::warn!(
                 %error,
-                "log buffers could not be registered with io_uring, writes cost a little more CPU; \
-                 raise the memlock limit (ulimit -l)"
+                "cannot register WAL buffers with io_uring, so writes use slightly more CPU; raise the \
+                 memlock limit (ulimit -l)"
             ),
         }
         *self.pool.borrow_mut() = Some(Rc::clone(&pool));
@@ -219,7 +219,7 @@ impl Ring {
                         self.reap();
                         std::thread::yield_now();
                     }
-                    _ => panic!("io_uring refuses to work: {error}"),
+                    _ => panic!("io_uring failed: {error}"),
                 },
             }
         }
@@ -282,7 +282,7 @@ impl Ring {
         if let Err(error) = slept {
             let passes =
                 matches!(error.raw_os_error(), Some(libc::ETIME | libc::EINTR | libc::EAGAIN | libc::EBUSY));
-            assert!(passes, "io_uring refuses to work: {error}");
+            assert!(passes, "io_uring failed: {error}");
         }
     }
 

@@ -22,13 +22,13 @@ const PROGRAM_BYTES_MAX: usize = 8 * 1024 * 1024;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProgramError {
     /// More than any expression needs.
-    #[error("a program of {0} bytes exceeds {PROGRAM_BYTES_MAX} bytes")]
+    #[error("a compiled expression of {0} bytes exceeds {PROGRAM_BYTES_MAX} bytes")]
     TooLarge(usize),
     /// The archive is malformed.
-    #[error("malformed program: {0}")]
+    #[error("malformed compiled expression: {0}")]
     Malformed(String),
     /// The archive holds a program that cannot be run.
-    #[error("invalid program: a path, value or reference in it is not allowed")]
+    #[error("invalid compiled expression: it contains an illegal path, value or reference")]
     Invalid,
 }
 

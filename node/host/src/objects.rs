@@ -12,10 +12,10 @@ pub enum ObjectError {
     #[error("there is no object {0}")]
     Absent(String),
     /// Whether it was done is not known; it may be repeated.
-    #[error("the object store does not answer: {0}")]
+    #[error("the object store is unavailable: {0}")]
     Away(String),
     /// The store will not do it, however often it is asked.
-    #[error("the object store refuses: {0}")]
+    #[error("the object store rejected the request: {0}")]
     Refused(String),
 }
 

@@ -47,7 +47,7 @@ pub struct JobId {
 
 /// A text that names no backup, export or import.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} has not the form 01489602797149-73d8d5bc")]
+#[error("{0:?} is not of the form 01489602797149-73d8d5bc")]
 pub struct JobIdError(pub String);
 
 /// Who wanted a backup.

@@ -74,7 +74,9 @@ impl Remote {
             "s3" => {
                 let mut settings = settings(&S3, section, environment)?;
                 if is_on(&settings, "aws_s3_express") {
-                    return Err(Unsettled::Option("such buckets do not list names in order".to_owned()));
+                    return Err(Unsettled::Option(
+                        "this bucket type is not supported: it does not list objects in order".to_owned(),
+                    ));
                 }
                 let timeout = take_timeout(&mut settings)?;
                 let builder = AmazonS3Builder::new().with_retry(retry);

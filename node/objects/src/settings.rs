@@ -141,7 +141,7 @@ fn setting<Key: FromStr>(option: &str) -> Result<(Key, String), Unsettled> {
     let pair = option.split_once('=');
     let (name, value) = pair.ok_or_else(|| Unsettled::Option("each option must be name=value".to_owned()))?;
     let key = name.trim().to_ascii_lowercase().parse();
-    let key = key.map_err(|_| Unsettled::Option(format!("there is no option {}", name.trim())))?;
+    let key = key.map_err(|_| Unsettled::Option(format!("unknown option {}", name.trim())))?;
     Ok((key, value.trim().to_owned()))
 }
 
@@ -240,7 +240,7 @@ mod tests {
     fn a_wrong_option_is_named_without_its_value() {
         let refused =
             |option: &str| settings::<AmazonS3ConfigKey>(&S3, &section(&[option]), |_| None).unwrap_err();
-        assert_eq!(refused("colour=secret"), Unsettled::Option("there is no option colour".to_owned()));
+        assert_eq!(refused("colour=secret"), Unsettled::Option("unknown option colour".to_owned()));
         assert_eq!(refused("secret"), Unsettled::Option("each option must be name=value".to_owned()));
     }
 }

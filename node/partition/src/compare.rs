@@ -250,7 +250,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     async fn compare(&self, mark: Option<Slot>) -> Result<(), Unfinished> {
         if let Some(mark) = mark {
             let sums = self.sums_at(mark).await?;
-            if self.agree(&sums.ok_or("not all members have ended a merge at the mark")?) {
+            if self.agree(&sums.ok_or("not all replicas have flushed at the consistency point")?) {
                 return Ok(());
             }
         }
@@ -262,7 +262,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         let this = self.partition.upgrade().filter(|this| !this.life.is_over());
         let this = this.ok_or("the partition has been closed")?;
         let leads = this.group.borrow().leads() && !this.is_damaged();
-        if leads { Ok(this) } else { Err("another member is to lead; ask again".to_owned()) }
+        if leads { Ok(this) } else { Err("leadership is being transferred; retry shortly".to_owned()) }
     }
 
     async fn find_differences(&self) -> Result<(), Unfinished> {
@@ -291,7 +291,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
                 return if self.agree(&sums) { Ok(()) } else { self.narrow(mark, &sums).await };
             }
         }
-        Err(format!("not all members have ended a merge at any of {MARKS_MAX} marks"))
+        Err(format!("the replicas did not all flush at any of {MARKS_MAX} consistency points"))
     }
 
     /// Tells all members to keep trees from now on, and waits until they must have heard.
@@ -357,7 +357,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         let this = self.led()?;
         let (own, partition) = (this.member(), this.row().id);
         let tree = this.engine.marked_tree(partition).filter(|tree| tree.mark.slot == mark);
-        let tree = tree.ok_or("the tree of the mark is gone")?;
+        let tree = tree.ok_or("the snapshot at the consistency point is no longer available")?;
         drop(this);
         for (member, marked) in sums.iter().filter(|(_, marked)| marked.mark != tree.mark) {
             let ranges = self.ranges(&tree, *member, marked).await?;
@@ -405,7 +405,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         let total = self.led()?.group.borrow().replica.configuration().ids().len();
         let count = |mark: &Mark| sums.iter().filter(|(_, marked)| marked.mark == *mark).count();
         let most = sums.iter().map(|(_, marked)| marked.mark).find(|mark| count(mark) > total / 2);
-        Ok(most.ok_or("no content is that of most members: nobody is told to copy another's")?)
+        Ok(most.ok_or("no majority of replicas agrees on the data: automatic repair skipped")?)
     }
 
     /// Whether all members held the same at a mark. A referee may want to know that.
@@ -428,7 +428,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         marked: &Marked,
     ) -> Result<Vec<KeyRange>, Unfinished> {
         if marked.root.is_none() && marked.mark.content_hash != 0 {
-            return Err(format!("member {member} has not kept its tree"));
+            return Err(format!("replica {member} no longer has its snapshot"));
         }
         let other = Side { pages: &PagesOf { comparer: self, member }, root: marked.root };
         differences(&tree.side(), &other).await.map_err(|error| error.to_string())
@@ -461,7 +461,7 @@ impl<D: Disk, R: Runtime> PageSource for PagesOf<'_, D, R> {
             drop(this);
             runtime.sleep(PAGE_LOOK_EVERY).await;
         }
-        let late = io::Error::new(io::ErrorKind::TimedOut, format!("member {} sends no page", self.member));
+        let late = io::Error::new(io::ErrorKind::TimedOut, format!("replica {} sent no page", self.member));
         let error = DiskError::new("read", Some(FileId::Pages), page.extent.offset(), &late);
         Err(space::PageError::from(error).into())
     }

@@ -22,8 +22,8 @@ pub struct Redirect {
 impl fmt::Display for Redirect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.leader {
-            Some(leader) => write!(f, "ask member {leader}, which leads"),
-            None => write!(f, "ask the other members, or again"),
+            Some(leader) => write!(f, "the leader is replica {leader}"),
+            None => write!(f, "retry here or on another replica"),
         }
     }
 }
@@ -39,8 +39,9 @@ pub enum Stopped {
     Pages(#[from] storage::space::SpaceError),
     /// The disk has lost something that this core acknowledged and promised.
     #[error(
-        "node {node} has come back with an older copy of its disk: {known_to} knows of more than the log holds, and \
-         what was promised since is forgotten. Give the node a fresh id, an empty directory and `replaces = {node}`"
+        "node {node} restarted from an outdated disk image: {known_to} has seen writes that its WAL lacks, \
+         so its Paxos promises are lost. Give the node a fresh id, an empty directory and `replaces = \
+         {node}`"
     )]
     OldCopy {
         /// The node.
@@ -50,7 +51,7 @@ pub enum Stopped {
     },
     /// Something that consensus decided to write down could not be written.
     #[error(
-        "partition {partition} cannot write down what its group has decided: {refused}; make room and start again"
+        "partition {partition} cannot persist committed entries: {refused}; free up space and restart the node"
     )]
     Refused {
         /// The partition.
@@ -67,18 +68,21 @@ pub enum WriteError {
     #[error("the key is not in the range of partition {0}; look the partition up again")]
     NotOwned(PartitionId),
     /// This member does not lead; nothing was done.
-    #[error("this replica does not lead: {0}")]
+    #[error("this replica is not the leader: {0}")]
     NotLeader(Box<Redirect>),
     /// Leadership was lost while the write was under way: it may be chosen or not. Ask again, with the same
     /// token.
-    #[error("whether the write was made is not known; repeat it")]
+    #[error("the outcome of the write is unknown; retry it")]
     Unknown,
     /// The write was made, or may have been, but its outcome is forgotten. It is not made again.
-    #[error("the write may have been made before, and its outcome is no longer known; it is not made again")]
+    #[error(
+        "the write may already have been applied, but its deduplication record has expired; it was not \
+         applied again"
+    )]
     Forgotten,
     /// The token is below the session's lowest unanswered sequence: this is a late duplicate of a write
     /// whose answer has arrived.
-    #[error("the write is a duplicate of one that was answered")]
+    #[error("the write is a duplicate of an acknowledged write")]
     Stale,
     /// The key is empty or over the limit.
     #[error("a key of {0} bytes is not between 1 and {max} bytes", max = evenkeel_model::limits::ENCODED_KEY_BYTES_MAX)]
@@ -95,8 +99,8 @@ pub enum WriteError {
     /// Only one copy is up to date, and there is no room left to keep writes for another one. Nothing was done; the
     /// same write succeeds once there is another copy.
     #[error(
-        "only one copy of the partition is up to date, and {used} of {max} bytes wait for another one; writes go on \
-         once it is there, see `evenkeel status`"
+        "only one replica of the partition is up to date, and its backlog is {used} of {max} bytes; writes \
+         resume when a second replica catches up, see `evenkeel status`"
     )]
     LacksCopy {
         /// Memory of the writes that wait.
@@ -109,24 +113,24 @@ pub enum WriteError {
     CatchingUp,
     /// A change of members or very many writes have to be chosen first, and too few copies have written them down yet.
     /// Nothing was done; the same write may succeed a moment later.
-    #[error("too few copies of the partition have written down what came before; try again")]
+    #[error("too few replicas of the partition have persisted earlier writes; retry shortly")]
     Unchosen,
     /// A transaction is under way for the item; nothing was done.
-    #[error("a transaction is under way for the item")]
+    #[error("a transaction is in progress for the item")]
     Conflict,
     /// There would be too much data with the partition key; nothing was done.
-    #[error("a table with local indexes has at most {COLLECTION_BYTES_MAX} bytes with one partition key")]
+    #[error("an item collection in a table with local indexes is limited to {COLLECTION_BYTES_MAX} bytes")]
     CollectionFull,
     /// The item cannot stand in an index of its table; nothing was done.
     #[error("{0}")]
     IndexKey(Box<IndexFault>),
     /// The index of this name lacks too many changes; nothing was done. The same write succeeds once it has caught up.
     #[error(
-        "index {0} lacks too many changes of this partition; write more slowly, or give it more throughput"
+        "index {0} lags too far behind this partition; reduce the write rate or raise the index's throughput"
     )]
     Behind(String),
     /// The partition belongs to an index, whose rows only follow those of its table.
-    #[error("rows of an index follow those of its table, and nobody else may write them")]
+    #[error("an index cannot be written directly; write to its table")]
     NotForClients,
     /// The log has stopped: whether the write is durable is unknown.
     #[error(transparent)]
@@ -176,7 +180,7 @@ pub enum ReadError {
     #[error("the key is not in the range of partition {0}; look the partition up again")]
     NotOwned(PartitionId),
     /// This member does not lead, or is not sure that it does, or has no items.
-    #[error("this replica cannot answer: {0}")]
+    #[error("this replica cannot serve the read: {0}")]
     NotLeader(Box<Redirect>),
     /// A stored item is malformed.
     #[error(transparent)]
@@ -185,13 +189,13 @@ pub enum ReadError {
     #[error(transparent)]
     Engine(#[from] storage::ReadError),
     /// A transaction is under way for one of the items.
-    #[error("a transaction is under way for the item")]
+    #[error("a transaction is in progress for the item")]
     Conflict,
     /// This leader has yet to read what it needs to answer; ask again soon.
-    #[error("this leader has yet to read what the partition keeps beside its items; ask again")]
+    #[error("the new leader is still loading the partition's system rows; retry shortly")]
     NotCaughtUp,
     /// The items that were to be read together are too large for that, by their sum.
-    #[error("items of {0} bytes are not read together; {TRANSACTION_BYTES_MAX} bytes are the limit")]
+    #[error("a transactional read of {0} bytes exceeds the limit of {TRANSACTION_BYTES_MAX} bytes")]
     TooMuch(usize),
 }
 
@@ -207,7 +211,7 @@ pub enum CreateError {
         reason: String,
     },
     /// A later life of the partition is here already.
-    #[error("partition {partition} is here as generation {here}; generation {asked} is over")]
+    #[error("partition {partition} is at generation {here}; generation {asked} is stale")]
     Generation {
         /// The partition.
         partition: PartitionId,
@@ -218,8 +222,8 @@ pub enum CreateError {
     },
     /// The member may have been here before, and its promises are forgotten.
     #[error(
-        "member {member} of partition {partition} may have been here before; \
-         it must come under a number that was never used"
+        "replica id {member} of partition {partition} may have been used on this shard before; a new id is \
+         required"
     )]
     Forgotten {
         /// The partition.
@@ -229,8 +233,8 @@ pub enum CreateError {
     },
     /// An earlier member is here. It may still count, or has not heard yet that it was replaced.
     #[error(
-        "member {here} of partition {partition} is here and does not know that it was replaced; try member {asked} \
-         again in a moment"
+        "replaced replica {here} of partition {partition} is still on this shard; retry creating replica \
+         {asked} shortly"
     )]
     Present {
         /// The partition.
@@ -247,7 +251,7 @@ pub enum CreateError {
         partition: PartitionId,
     },
     /// The partition must not be made empty.
-    #[error("partition {partition} begins with content, and none was given")]
+    #[error("partition {partition} requires initial data, but none was provided")]
     NeedsContent {
         /// The partition.
         partition: PartitionId,
@@ -264,7 +268,7 @@ pub enum CreateError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The copy here is not broken.
-    #[error("partition {0} lacks nothing on this shard: there is no loss to accept")]
+    #[error("partition {0} is intact on this shard: there is no loss to accept")]
     Whole(PartitionId),
     /// The replica is quarantined.
     #[error(
@@ -272,7 +276,7 @@ pub enum RecoverError {
     )]
     Quarantined(PartitionId),
     /// The partition has other copies.
-    #[error("partition {0} has other copies: a new one is made from them once a majority of them is up")]
+    #[error("partition {0} has other replicas: this one is rebuilt from them once a majority is up")]
     HasOthers(PartitionId),
     /// There is no such partition.
     #[error("there is no partition {0}")]

@@ -124,13 +124,14 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     fn founder(&self, row: &PartitionRow) -> Result<Member, RowFault> {
         let fault = |what: &str| RowFault(what.to_owned());
         if row.generation != Generation::WITH_CONTENT {
-            return Err(fault("its generation begins without content"));
+            return Err(fault("its generation takes no initial data"));
         }
         if ![1, MEMBERS_MAX].contains(&row.founders.len()) {
-            return Err(fault("a group is founded by one member or three"));
+            return Err(fault("a group must start with one or three members"));
         }
         let own = loaders(&row.founders).iter().find(|founder| founder.place == self.hub.config.place);
-        own.map(|founder| (*founder).into()).ok_or_else(|| fault("its content is for other cores"))
+        own.map(|founder| (*founder).into())
+            .ok_or_else(|| fault("its initial data is assigned to other cores"))
     }
 
     /// Whether a member of this partition may have been here before, and may have been replaced since. Its group needs no

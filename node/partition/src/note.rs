@@ -49,7 +49,7 @@ pub(crate) enum Note<'a> {
 
 /// A note that this program cannot read, because a newer one wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("a note of kind {kind}, version {version}, which only a newer version of Evenkeel can read")]
+#[error("entry metadata of kind {kind}, version {version} requires a newer version of Evenkeel")]
 pub(crate) struct UnknownNote {
     kind: u8,
     version: u8,

@@ -34,7 +34,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// What the log says about a member, apart from its entries.
     pub fn describe(&self, found: &RecoveredPartition) -> Result<Described, RowFault> {
         let fault = |what: &str| RowFault(format!("{what} cannot be read"));
-        let charter = Charter::decode(&found.meta).ok_or_else(|| fault("its charter"))?;
+        let charter = Charter::decode(&found.meta).ok_or_else(|| fault("its bootstrap record"))?;
         let row = parse_row(&charter.row)?;
         let (mut membership, mut sessions, mut settings, mut kept) = match &found.begun {
             Some(state) => read_state(state).ok_or_else(|| fault("the state of its snapshot"))?,
@@ -93,7 +93,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let mut is_sole = membership.configuration.ids() == [own];
         let mut votes = Vec::with_capacity(found.pending.len());
         for (entry, checksum) in &found.pending {
-            let kind = kind_of(entry).ok_or_else(|| fault("a swap"))?;
+            let kind = kind_of(entry).ok_or_else(|| fault("a membership change"))?;
             votes.push(Vote { ballot: entry.ballot, checksum: *checksum, kind });
             places.learn_from(&self.hub, found.id, entry);
             if let Some(next) = Note::members(entry) {

@@ -92,7 +92,7 @@ fn page(admin: &Admin, request: &Asked) -> Response<Full<Bytes>> {
             content_type = "application/json";
             (StatusCode::OK, admin.status.render(&admin.readiness))
         }
-        _ => (StatusCode::NOT_FOUND, "there are /metrics, /livez, /readyz and /status\n".to_owned()),
+        _ => (StatusCode::NOT_FOUND, "not found; use /metrics, /livez, /readyz or /status\n".to_owned()),
     };
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
@@ -141,7 +141,7 @@ mod tests {
         let answer = get(address, "/readyz");
         assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("ready\nthe certificate ends soon\n"));
         assert!(get(address, "/metrics").ends_with("evenkeel_partitions 3\n"));
-        assert!(get(address, "/nothing").ends_with("there are /metrics, /livez, /readyz and /status\n"));
+        assert!(get(address, "/nothing").ends_with("not found; use /metrics, /livez, /readyz or /status\n"));
         let taken = AdminEndpoint::open(address, admin()).err().unwrap();
         assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
         drop(endpoint);
@@ -189,7 +189,7 @@ mod tests {
         status.watch(pulse.clone());
         let answer = get(endpoint.address(), "/livez");
         assert!(
-            answer.starts_with("HTTP/1.1 503") && answer.contains("stuck: shard 0 has stood still for 4"),
+            answer.starts_with("HTTP/1.1 503") && answer.contains("stuck: shard 0 has been stalled for 4"),
             "{answer}"
         );
         pulse.beat(0, Instant::now());

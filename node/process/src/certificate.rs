@@ -40,13 +40,13 @@ pub enum UnusableCertificate {
     #[error("it holds no certificate")]
     Empty,
     /// The bytes are no certificate.
-    #[error("it holds no certificate that can be read: {0}")]
+    #[error("it contains no readable certificate: {0}")]
     Malformed(String),
     /// Another authority has signed it.
-    #[error("it is not signed by the authority that belongs to it")]
+    #[error("it is not signed by the configured CA")]
     Stranger,
     /// It is not good any more, or not yet.
-    #[error("it is good from {begins} to {ends} only")]
+    #[error("it is valid only from {begins} to {ends}")]
     Untimely {
         /// Its first day.
         begins: String,
@@ -54,7 +54,7 @@ pub enum UnusableCertificate {
         ends: String,
     },
     /// It is for other uses.
-    #[error("it cannot be used to connect to others: {0}")]
+    #[error("it cannot be used as a client certificate: {0}")]
     Unfit(String),
 }
 
@@ -217,8 +217,8 @@ mod tests {
     fn what_holds_no_certificate_is_refused() {
         let key = KeyPair::generate().unwrap().serialize_pem();
         for (file, expected) in [
-            ("", "it holds no certificate that can be read"),
-            ("noise", "it holds no certificate that can be read"),
+            ("", "it contains no readable certificate"),
+            ("noise", "it contains no readable certificate"),
             (key.as_str(), "it holds no certificate"),
             ("-----BEGIN CERTIFICATE-----\nnot base64", "it is not valid PEM"),
         ] {
@@ -238,7 +238,7 @@ mod tests {
         assert!(matches!(verdict(&other, 2025), Err(UnusableCertificate::Stranger)));
         for year in [2019, 2030] {
             let error = verdict(&authority, year).unwrap_err().to_string();
-            assert_eq!(error, "it is good from 2020-01-01 to 2029-12-31 only");
+            assert_eq!(error, "it is valid only from 2020-01-01 to 2029-12-31");
             assert!(Certificate::read_all(pem.as_bytes()).unwrap()[0].check_time(at(year)).is_err());
         }
     }

@@ -39,9 +39,9 @@ impl fmt::Display for Changes {
         let (taken, waiting) = (self.taken.join(", "), self.waiting.join(", "));
         match (taken.is_empty(), waiting.is_empty()) {
             (true, true) => write!(f, "nothing has changed"),
-            (false, true) => write!(f, "new values are in force: {taken}"),
+            (false, true) => write!(f, "new values applied: {taken}"),
             (true, false) => write!(f, "new values need a restart: {waiting}"),
-            (false, false) => write!(f, "new values are in force: {taken}; others need a restart: {waiting}"),
+            (false, false) => write!(f, "new values applied: {taken}; others need a restart: {waiting}"),
         }
     }
 }
@@ -77,11 +77,11 @@ mod tests {
         let wanted = table("http = { listen = \"a:2\", open = false }\nnodes = [{ id = 1 }, { id = 2 }]");
         let said = |now, wanted| Changes::between(SECTIONS, &before, now, wanted).unwrap().to_string();
         assert_eq!(said(&before, &before), "nothing has changed");
-        assert_eq!(said(&now, &now), "new values are in force: http.open");
+        assert_eq!(said(&now, &now), "new values applied: http.open");
         assert_eq!(said(&before, &wanted), "new values need a restart: http.listen, http.open, nodes");
         assert_eq!(
             said(&now, &wanted),
-            "new values are in force: http.open; others need a restart: http.listen, nodes"
+            "new values applied: http.open; others need a restart: http.listen, nodes"
         );
     }
 }

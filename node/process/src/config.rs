@@ -156,7 +156,7 @@ pub fn read<C: DeserializeOwned>(
 pub fn listen_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::Error> {
     let text = String::deserialize(deserializer)?;
     let unusable = |reason: &dyn std::fmt::Display| {
-        D::Error::custom(format_args!("{text:?}: {reason}; it must be HOST:PORT, and HOST this machine"))
+        D::Error::custom(format_args!("{text:?}: {reason}; it must be HOST:PORT, where HOST is this machine"))
     };
     let found: Vec<SocketAddr> = text.to_socket_addrs().map_err(|error| unusable(&error))?.collect();
     // Of a name with both kinds of address IPv4 counts, here and wherever a connection is made.

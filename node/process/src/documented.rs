@@ -132,7 +132,7 @@ mod tests {
 [node]
 # Which of the nodes this is.
 id = 1
-# Whether threads are bound to processors. A new value counts after SIGHUP.
+# Whether threads are bound to processors. Reloaded on SIGHUP.
 pin = false
 # The node whose copies it takes over.
 #replaces = 4

@@ -20,14 +20,15 @@ pub type Guard = Arc<dyn Fn(&str, &str) -> Result<(), NotLetIn> + Send + Sync>;
 pub enum NotLetIn {
     /// There is no such user, or the pass is wrong, or neither was given.
     #[error(
-        "give the name and the pass of a user who may read all tables; `evenkeel user pass NAME` makes a pass"
+        "authentication required: give the name and password of a user with read permission on all tables; \
+         `evenkeel user password NAME` creates one"
     )]
     Unknown,
     /// The user may not.
-    #[error("this user may not look here: that takes the right to read all tables")]
+    #[error("access denied: requires read permission on all tables")]
     Forbidden,
     /// The process has not heard of any users yet.
-    #[error("the cluster has not told yet who may look; ask again in a moment")]
+    #[error("permissions are not loaded yet; retry shortly")]
     NotYet,
 }
 

@@ -19,14 +19,14 @@ pub const LOG: Key = Key::usually(
     "log",
     Takes::Text,
     "\"text\"",
-    "How the log is written, on standard error: \"text\", or \"json\" for an object a line.",
+    "Log format on standard error: \"text\", or \"json\" for one object per line.",
 );
 /// The section `[admin]`, also of both.
 pub const ADMIN: &[Key] = &[Key::required(
     "listen",
     Takes::Text,
-    "Where `/metrics`, `/livez`, `/readyz` and `/status` are: address or name of this machine, and port. Port 0 is any \
-     free one. If others than this machine can reach it, it asks for the name and the pass of a user.",
+    "HOST:PORT for `/metrics`, `/livez`, `/readyz` and `/status`. Port 0 picks a free port. A non-loopback \
+     address requires a user name and password.",
 )];
 
 /// The store in the section `[archive]`, also of both.
@@ -41,23 +41,23 @@ pub const STORE_OPTIONS: Key = Key::optional(
     "options",
     Takes::Texts,
     "[\"region=eu-central-1\", \"endpoint=https://s3.example.com\"]",
-    "Options of the store, as `name=value`. Credentials may stand here (`access_key_id`, `secret_access_key`) or in the \
-     usual variables of the environment (`AWS_ACCESS_KEY_ID`).",
+    "Object store options, as `name=value`. Set credentials here (`access_key_id`, `secret_access_key`) or \
+     in the standard environment variables (`AWS_ACCESS_KEY_ID`).",
 );
 /// Whether the machine is asked for credentials of that store.
 pub const STORE_CREDENTIALS: Key = Key::usually(
     "instance_credentials",
     Takes::Switch,
     "false",
-    "Whether the machine is asked for credentials, as clouds offer it.",
+    "Fetch credentials from the cloud's instance metadata service.",
 );
 
 /// The section `[tls]` of any process; the text says which certificate it needs.
 pub const fn tls(certificate: &'static str) -> [Key; 3] {
     [
-        Key::required("ca", Takes::Text, "Certificate of the cluster's authority."),
+        Key::required("ca", Takes::Text, "The cluster's CA certificate."),
         Key::required("certificate", Takes::Text, certificate),
-        Key::required("key", Takes::Text, "Its private key."),
+        Key::required("key", Takes::Text, "The certificate's private key."),
     ]
 }
 
@@ -144,7 +144,7 @@ impl Key {
 
     /// What it sets, and when a new value counts if not from the next start on.
     pub fn meaning(&self) -> String {
-        let when = if self.is_live { " A new value counts after SIGHUP." } else { "" };
+        let when = if self.is_live { " Reloaded on SIGHUP." } else { "" };
         format!("{}{when}", self.text)
     }
 }

@@ -40,10 +40,8 @@ impl Overrides {
                 return Err(fault(variable, unknown(sections, &path)));
             };
             if section.is_list {
-                let reason = format!(
-                    "[[{}]] may stand in the file many times, so only the file sets it",
-                    section.name
-                );
+                let reason =
+                    format!("[[{}]] is an array of tables and can only be set in the file", section.name);
                 return Err(fault(variable, reason));
             }
             let value =
@@ -75,7 +73,7 @@ fn unknown(sections: &[Section], path: &str) -> String {
 
 /// Reads a value of a kind.
 fn read(takes: Takes, text: &str) -> Result<Value, &'static str> {
-    let number = |text: &str| text.parse().map(Value::Integer).map_err(|_| "is not a whole number");
+    let number = |text: &str| text.parse().map(Value::Integer).map_err(|_| "is not an integer");
     let parts = || text.split(',').map(str::trim).filter(|part| !part.is_empty());
     match takes {
         Takes::Text => Ok(Value::String(text.to_owned())),
@@ -148,10 +146,10 @@ mod tests {
     fn a_variable_that_names_no_key_or_has_a_wrong_value_is_refused() {
         let cases = [
             ("EVENKEEL__CLUSTER__SEED", "a:1", "no key cluster.seed; did you mean EVENKEEL__CLUSTER__SEEDS?"),
-            ("EVENKEEL__HTTP__FRONT__WORKERS", "many", "\"many\" is not a whole number"),
+            ("EVENKEEL__HTTP__FRONT__WORKERS", "many", "\"many\" is not an integer"),
             ("EVENKEEL__HTTP__FRONT__OPEN", "yes", "\"yes\" is neither true nor false"),
-            ("EVENKEEL__CLUSTER__CATALOGUE_NODES", "1,b", "\"1,b\" is not a whole number"),
-            ("EVENKEEL__CLUSTER__NODES__PORT", "1", "only the file sets it"),
+            ("EVENKEEL__CLUSTER__CATALOGUE_NODES", "1,b", "\"1,b\" is not an integer"),
+            ("EVENKEEL__CLUSTER__NODES__PORT", "1", "can only be set in the file"),
         ];
         for (variable, value, reason) in cases {
             let error = applied("", &[(variable, value)]).unwrap_err();

@@ -35,7 +35,7 @@ impl Pulse {
         let still = beats.iter().map(|beat| now.saturating_duration_since(*beat)).enumerate();
         match still.max_by_key(|(_, still)| *still).filter(|(_, still)| *still > STANDS_STILL_AFTER) {
             Some((thread, still)) => {
-                Err(format!("{} {thread} has stood still for {} seconds", self.name, still.as_secs()))
+                Err(format!("{} {thread} has been stalled for {} seconds", self.name, still.as_secs()))
             }
             None => Ok(()),
         }
@@ -52,7 +52,7 @@ mod tests {
         let (pulse, later) = (Pulse::new("shard", 2, now), now + Duration::from_secs(45));
         pulse.beat(1, now + Duration::from_secs(40));
         assert_eq!(pulse.moves(now + STANDS_STILL_AFTER), Ok(()));
-        assert_eq!(pulse.moves(later).unwrap_err(), "shard 0 has stood still for 45 seconds");
+        assert_eq!(pulse.moves(later).unwrap_err(), "shard 0 has been stalled for 45 seconds");
         pulse.beat(0, later);
         assert_eq!(pulse.moves(later), Ok(()));
     }

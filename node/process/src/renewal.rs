@@ -101,7 +101,7 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
         // While files are replaced one after the other, they do not fit for a moment.
         let lasts = fault.is_some() && fault == self.fault;
         let fault_text = fault.as_ref().filter(|_| lasts).map(|reason| {
-            format!("newer certificates cannot be used: {reason}; those that were read before stay in use")
+            format!("cannot load the renewed certificates: {reason}; the previous ones stay in use")
         });
         if let Some(text) = fault_text.as_ref().filter(|_| !self.is_fault_told) {
             tracing::error!("{text}");
@@ -230,7 +230,7 @@ mod tests {
         );
         watch.look(half(), before(1));
         let said = watch.remark.get().unwrap();
-        let expected = "newer certificates cannot be used: the key belongs to another certificate; ";
+        let expected = "cannot load the renewed certificates: the key belongs to another certificate; ";
         assert!(said.starts_with(expected) && said.lines().count() == 2, "{said}");
         for _ in 0..2 {
             watch.look(Ok(copy(&renewed)), before(1));

@@ -4,15 +4,14 @@ use crate::metric::Metric;
 use std::fs;
 
 const READY: Metric =
-    Metric::gauge("evenkeel_ready", "1 while the process can do its work, else 0; /readyz says why not.");
-const MEMORY: Metric =
-    Metric::gauge("evenkeel_process_memory_bytes", "Memory that the process has taken of the machine.");
+    Metric::gauge("evenkeel_ready", "1 if the process is ready, else 0; /readyz gives the reason.");
+const MEMORY: Metric = Metric::gauge("evenkeel_process_memory_bytes", "Resident memory of the process.");
 const PROCESSOR: Metric = Metric::counter(
     "evenkeel_process_cpu_milliseconds_total",
-    "Processor time of all threads since the process started.",
+    "CPU time of all threads since the process started.",
 );
 const FILES: Metric =
-    Metric::gauge("evenkeel_process_open_files", "Open file descriptors, those of connections included.");
+    Metric::gauge("evenkeel_process_open_files", "Open file descriptors, including sockets.");
 
 /// How long a certificate is good for; `file` says which. Whoever watches over certificates sets it.
 pub const CERTIFICATE_EXPIRES: Metric = Metric::gauge(

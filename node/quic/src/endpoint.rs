@@ -108,7 +108,7 @@ pub enum ConnectError {
         max: usize,
     },
     /// This endpoint is shutting down.
-    #[error("the endpoint shuts down")]
+    #[error("the endpoint is shutting down")]
     Shutdown,
 }
 
@@ -352,7 +352,7 @@ struct Attempt(Connection);
 impl Drop for Attempt {
     fn drop(&mut self) {
         if self.0.state.phase.get() == Phase::Handshake {
-            self.0.close(CloseCode::Unwanted, "the connection is not wanted any more");
+            self.0.close(CloseCode::Unwanted, "the connection is no longer needed");
         }
     }
 }

@@ -65,12 +65,9 @@ impl Expired {
 pub fn reason(error: &ConnectionError) -> String {
     match Expired::of(error) {
         Some(Expired::Own) => {
-            "the other side refuses the certificate of this one: it has expired, or a clock is wrong"
-                .to_owned()
+            "the peer rejected this process's certificate: it has expired, or a clock is wrong".to_owned()
         }
-        Some(Expired::Peer) => {
-            "the certificate of the other side has expired, or a clock is wrong".to_owned()
-        }
+        Some(Expired::Peer) => "the peer's certificate has expired, or a clock is wrong".to_owned(),
         None => error.to_string(),
     }
 }

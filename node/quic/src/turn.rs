@@ -224,7 +224,7 @@ impl<H: Handler> Turner<H> {
         self.state.proto.borrow_mut().set_server_config(None);
         let connections: Vec<_> = self.state.connections.borrow().iter().flatten().cloned().collect();
         for state in connections {
-            Connection { state }.close(CloseCode::Shutdown, "the endpoint shuts down");
+            Connection { state }.close(CloseCode::Shutdown, "the endpoint is shutting down");
         }
     }
 
@@ -550,7 +550,7 @@ impl<H: Handler> Drop for Turner<H> {
     fn drop(&mut self) {
         let connections = mem::take(&mut *self.state.connections.borrow_mut());
         for connection in connections.iter().flatten() {
-            self.lost(connection, "the endpoint has ended");
+            self.lost(connection, "the endpoint is closed");
         }
         self.state.connection_count.set(0);
         self.state.work.take(&mut Vec::new());

@@ -245,7 +245,7 @@ fn an_expired_certificate_is_named_as_the_reason_on_both_sides() {
         let good = serve(&core, authority.issue(&["node.evenkeel"]).config(), &Recorder::silent());
         let expired = serve(&core, authority.issue_until(2020, &["node.evenkeel"]).config(), &asking);
         let refused = good.connect(expired.local_addr(), SERVER_NAME).await.unwrap_err().to_string();
-        assert!(refused.contains("the certificate of the other side has expired"), "{refused}");
+        assert!(refused.contains("the peer's certificate has expired"), "{refused}");
         // Whoever shows it to a server finds out just after its own side of the handshake.
         let refused = match expired.connect(good.local_addr(), SERVER_NAME).await {
             Ok(connection) => {
@@ -254,7 +254,7 @@ fn an_expired_certificate_is_named_as_the_reason_on_both_sides() {
             }
             Err(error) => error.to_string(),
         };
-        assert!(refused.contains("refuses the certificate of this one: it has expired"), "{refused}");
+        assert!(refused.contains("rejected this process's certificate: it has expired"), "{refused}");
     });
 }
 
@@ -451,7 +451,7 @@ fn a_shutdown_tells_the_peers_and_takes_nothing_more() {
         server.shutdown().await;
         assert_eq!(serving.until(|log| Some(log.closed.len())).await, 1);
         asking.until(|log| (log.closed == [connection.id()]).then_some(())).await;
-        assert!(connection.lost().unwrap().contains("shuts down"), "{:?}", connection.lost());
+        assert!(connection.lost().unwrap().contains("is shutting down"), "{:?}", connection.lost());
         assert_eq!(
             server.connect(client.local_addr(), SERVER_NAME).await.unwrap_err(),
             ConnectError::Shutdown

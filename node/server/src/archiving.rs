@@ -59,7 +59,7 @@ pub enum ArchiveError {
         source: io::Error,
     },
     /// The system gives no thread.
-    #[error("the archive's thread: {0}")]
+    #[error("cannot start the archive thread: {0}")]
     Thread(#[from] io::Error),
 }
 
@@ -142,10 +142,10 @@ fn emptied(path: PathBuf) -> Result<PathBuf, ArchiveError> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoArchive {
     /// The configuration names none.
-    #[error("this node keeps no archive: its file has no section [archive]")]
+    #[error("archiving is disabled on this node: its configuration has no [archive] section")]
     Never,
     /// Nobody has wanted one until a moment ago.
-    #[error("this node begins to keep an archive")]
+    #[error("archiving enabled on this node")]
     NotYet,
 }
 

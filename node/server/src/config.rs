@@ -230,11 +230,17 @@ impl NodeConfig {
             return Err(fault("cluster.catalogue_nodes", "must be one node or three"));
         }
         if self.replace_after() < NODE_DOWN_AFTER {
-            let reason = format!("must be at least {}, when a node is down", NODE_DOWN_AFTER.as_secs());
+            let reason = format!(
+                "must be at least {}, the time after which a node is marked down",
+                NODE_DOWN_AFTER.as_secs()
+            );
             return Err(fault("cluster.replace_after_seconds", reason));
         }
         if self.node.replaces == Some(self.node.id) {
-            return Err(fault("node.replaces", "must be another node: a lost disk's node never comes back"));
+            return Err(fault(
+                "node.replaces",
+                "must be another node: the id of a node that lost its disk cannot be reused",
+            ));
         }
         let storage = &self.storage;
         if storage.wal_segment_bytes < SEGMENT_BYTES_MIN || !storage.wal_segment_bytes.is_multiple_of(4096) {

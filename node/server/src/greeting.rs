@@ -27,10 +27,10 @@ pub fn settle(own: ClusterId, frame: &Frame) -> Result<u16, Unanswered> {
 
 /// Says that a program which speaks these versions is too old for this one, or too new.
 fn no_common_version(lowest: u16, highest: u16) -> String {
-    let older = if highest < PROTOCOL_VERSION_MIN { "the program that connects" } else { "the server" };
+    let older = if highest < PROTOCOL_VERSION_MIN { "the client" } else { "the server" };
     format!(
-        "the server speaks protocol versions {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}, and the program that connects \
-         speaks {lowest} to {highest}; upgrade {older}"
+        "the server supports protocol versions {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}, and the client \
+         supports {lowest} to {highest}; upgrade {older}"
     )
 }
 
@@ -49,11 +49,12 @@ mod tests {
     #[test]
     fn whoever_shares_no_version_is_told_which_side_to_upgrade() {
         let (before, later) = (PROTOCOL_VERSION_MIN - 1, PROTOCOL_VERSION + 1);
-        let ours =
-            format!("the server speaks protocol versions {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}, and ");
-        let cases = [(before, "the program that connects"), (later, "the server")];
+        let ours = format!(
+            "the server supports protocol versions {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}, and "
+        );
+        let cases = [(before, "the client"), (later, "the server")];
         for (version, older) in cases {
-            let theirs = format!("the program that connects speaks {version} to {version}; upgrade {older}");
+            let theirs = format!("the client supports {version} to {version}; upgrade {older}");
             assert_eq!(no_common_version(version, version), format!("{ours}{theirs}"));
         }
     }

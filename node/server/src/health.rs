@@ -46,8 +46,8 @@ impl MapHealth {
         if self.0.load(Ordering::Relaxed) < MAP_LOOKS {
             return Ok(());
         }
-        let text = "it refuses look-ups, because it does not know all tables yet; most of the nodes that hold the \
-                    catalogue must run";
+        let text = "lookups are rejected until all table metadata is loaded; a majority of the catalogue nodes \
+             must be running";
         Err(text.to_owned())
     }
 }
@@ -131,7 +131,7 @@ impl Health {
         let shards = self.lock();
         if shards.contains(&Seen::DiskFull) {
             return Err(
-                "its disk is full; until there is room on it the node reads and deletes only".to_owned()
+                "its disk is full; the node serves only reads and deletes until space is freed".to_owned()
             );
         }
         let is_cut_off = |seen: &Seen| matches!(seen, Seen::CutOff(_));
@@ -142,7 +142,8 @@ impl Health {
             Seen::CutOff(fault) => fault.as_deref(),
             Seen::Nothing | Seen::Led(_) | Seen::DiskFull => None,
         });
-        let text = "no partition here has a leader; a majority of the nodes that hold each must run";
+        let text =
+            "no partition on this node has a leader; a majority of each partition's replicas must be running";
         Err(fault.map_or_else(|| text.to_owned(), |fault| format!("{text} ({fault})")))
     }
 }
@@ -184,7 +185,7 @@ mod tests {
             assert_eq!(look(true), Ok(()));
         }
         let reason = look(true).unwrap_err();
-        assert!(reason.starts_with("it refuses look-ups"), "{reason}");
+        assert!(reason.starts_with("lookups are rejected"), "{reason}");
         assert_eq!((look(false), look(true)), (Ok(()), Ok(())));
     }
 }

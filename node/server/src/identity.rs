@@ -55,7 +55,7 @@ pub enum IdentityError {
     #[error(transparent)]
     Read(#[from] PemError),
     /// The certificate belongs to somebody else.
-    #[error("tls.certificate = {} is not that of {owner}: it must carry {}", path.display(), owner.names())]
+    #[error("tls.certificate = {} was not issued for {owner}: it must contain {}", path.display(), owner.names())]
     Other {
         /// The file.
         path: PathBuf,
@@ -175,8 +175,11 @@ mod tests {
         let with = |files| as_that_of(Owner::Node(NodeId(3)), files);
         assert_eq!(with(signed(&issuer, 3)), None);
         let cases = [
-            (signed(&issuer, 4), "tls.certificate = node.pem is not that of node 3"),
-            (signed(&other_authority, 3), "tls.certificate = node.pem: it is not signed by the authority"),
+            (signed(&issuer, 4), "tls.certificate = node.pem was not issued for node 3"),
+            (
+                signed(&other_authority, 3),
+                "tls.certificate = node.pem: it is not signed by the configured CA",
+            ),
             ((good.certificate.clone(), signed(&issuer, 3).1), "certificates: the certificate and its key"),
         ];
         for (files, expected) in cases {
@@ -184,8 +187,8 @@ mod tests {
             assert!(error.starts_with(expected), "{error}");
         }
         let error = as_that_of(Owner::Metadata, signed(&issuer, 3)).expect("it is that of a node");
-        let expected = "tls.certificate = node.pem is not that of a metadata server: it must carry the name \
-                        metadata.evenkeel";
+        let expected = "tls.certificate = node.pem was not issued for a metadata server: it must contain the name \
+             metadata.evenkeel";
         assert_eq!(error, expected);
     }
 }

@@ -12,8 +12,8 @@ pub const KEYS: &[Section] = &[
     Section {
         name: "cluster.nodes",
         is_list: true,
-        text: "This node, and at least one that tells it of all others. A cluster that is being formed lists all of its \
-               nodes in each file.",
+        text: "This node and at least one seed node. When bootstrapping a cluster, list all its nodes in \
+             every file.",
         keys: NODES,
     },
     Section {
@@ -25,52 +25,42 @@ pub const KEYS: &[Section] = &[
     Section {
         name: "storage",
         is_list: false,
-        text: "What each shard may use. Sizes are in bytes.",
+        text: "Storage limits per shard. Sizes are in bytes.",
         keys: STORAGE,
     },
-    Section {
-        name: "admission",
-        is_list: false,
-        text: "Who may take how much of the node.",
-        keys: ADMISSION,
-    },
+    Section { name: "admission", is_list: false, text: "Admission control.", keys: ADMISSION },
     Section {
         name: "archive",
         is_list: false,
-        text: "Where the node sends its log, so that tables can be restored. Write the same into all files. Without this \
-               section there is no archive.",
+        text: "The object store for WAL archiving, backups and point-in-time recovery. Use the same values on \
+             all nodes. Omit the section to disable archiving.",
         keys: ARCHIVE,
     },
     Section {
         name: "admin",
         is_list: false,
-        text: "Metrics and health of the node over HTTP. Without this section there is no such port.",
+        text: "The node's HTTP endpoint for metrics and health. Omit the section to disable it.",
         keys: ADMIN,
     },
 ];
 
 const NODE: &[Key] = &[
-    Key::required("id", Takes::Number, "Which of the nodes under `cluster.nodes` this is."),
-    Key::required("data", Takes::Text, "Directory of its data, relative to this file."),
+    Key::required("id", Takes::Number, "This node's id in `cluster.nodes`."),
+    Key::required("data", Takes::Text, "Data directory, relative to this file."),
     Key::optional(
         "listen",
         Takes::Text,
         "\"0.0.0.0\"",
-        "IP address on which it listens. Without it this is the node's `host`, or every IPv4 address if `host` is a \
-         name. Set it to \"::\" if the names of nodes have only IPv6 addresses. `host` must lead there, on this machine \
-         too.",
+        "IP address to listen on. Defaults to the node's `host`, or to all IPv4 addresses if `host` is a \
+         name. Use \"::\" if node names have only IPv6 addresses. `host` must resolve to it, on this \
+         machine too.",
     ),
-    Key::usually(
-        "pin",
-        Takes::Switch,
-        "true",
-        "Whether the thread of each shard is bound to a processor of its own. With false the scheduler chooses.",
-    ),
+    Key::usually("pin", Takes::Switch, "true", "Pin each shard's thread to its own CPU."),
     Key::optional(
         "replaces",
         Takes::Number,
         "4",
-        "The node whose copies this one takes over for good, because its disk is lost. Without it there is none.",
+        "Id of a node that lost its disk. This node permanently takes over its replicas.",
     ),
 ];
 
@@ -80,54 +70,45 @@ const CLUSTER: &[Key] = &[
         "catalogue_nodes",
         Takes::Numbers,
         "[1, 2, 3]",
-        "The nodes that hold the catalogue when the cluster is formed: one or three, in different zones. A node that \
-         joins later leaves this out.",
+        "The initial catalogue nodes: one or three, in different zones. Omit on nodes that join later.",
     ),
     Key::usually(
         "form",
         Takes::Switch,
         "false",
-        "Whether the cluster is being formed: true for the first start of its nodes, and never again. Otherwise a node \
-         that loses its disk founds the catalogue a second time.",
+        "Bootstrap a new cluster. Set to true for the first start only, or a node that loses its disk will \
+         create a second catalogue.",
     ),
     Key::usually(
         "replace_after_seconds",
         Takes::Number,
         "300",
-        "A node that is down for longer has its copies made on others. The file of the node that leads the catalogue \
-         counts, so write the same into all files.",
+        "How long a node may be down before its replicas are rebuilt on other nodes. The catalogue leader's \
+         value applies, so use the same on all nodes.",
     )
     .live(),
     Key::optional(
         "metadata",
         Takes::Texts,
         "[\"m1:7100\", \"m2:7100\"]",
-        "Where routers and native clients ask for the way to items: HOST:PORT of each metadata server. A node that stands \
-         here, with the `host` and `port` it has under `cluster.nodes`, answers beside its other work. Without this key \
-         those that hold the catalogue answer. Write the same into all files.",
+        "HOST:PORT of each metadata server, for route lookups by routers and native clients. A node listed \
+         with its `host` and `port` from `cluster.nodes` also acts as one. Defaults to the catalogue nodes. \
+         Use the same value on all nodes.",
     )
     .live(),
 ];
 
 /// Those under `cluster.nodes`.
 pub const NODES: &[Key] = &[
-    Key::required("id", Takes::Number, "The node's number, above 0. It is never used for another node."),
+    Key::required("id", Takes::Number, "Node id, above 0. Ids are never reused."),
     Key::required(
         "zone",
         Takes::Text,
-        "Its availability zone. Copies of a partition are in different zones.",
+        "Availability zone. A partition's replicas are placed in different zones.",
     ),
-    Key::required("host", Takes::Text, "Name or IP address under which the others reach it."),
-    Key::required(
-        "port",
-        Takes::Number,
-        "UDP port of its first shard. Shard n has the port that is n higher.",
-    ),
-    Key::required(
-        "shards",
-        Takes::Number,
-        "Number of its shards, a thread each. It is fixed at the first start.",
-    ),
+    Key::required("host", Takes::Text, "Advertised host name or IP address."),
+    Key::required("port", Takes::Number, "UDP port of the first shard. Shard n uses this port plus n."),
+    Key::required("shards", Takes::Number, "Number of shards, one thread each. Fixed at the first start."),
 ];
 
 const TLS: &[Key] =
@@ -138,61 +119,50 @@ const STORAGE: &[Key] = &[
         "wal_segment_bytes",
         Takes::Number,
         "67108864",
-        "Size of a file of the log. It is fixed at the first start.",
+        "Size of a WAL segment file. Fixed at the first start.",
     ),
     Key::usually(
         "wal_bytes_max",
         Takes::Number,
         "4294967296",
-        "Space for the log. Writes beyond it are refused.",
+        "WAL size limit. Writes are rejected when it is reached.",
     ),
     Key::usually(
         "table_bytes_max",
         Takes::Number,
         "1073741824",
-        "Memory for data that is not in trees yet. Writes beyond it are refused. The default is less on a machine with \
-         little memory.",
+        "Memtable memory limit. Writes are rejected when it is reached. The default is lower on machines \
+         with little memory.",
     ),
     Key::usually(
         "page_bytes_max",
         Takes::Number,
         "4398046511104",
-        "Space for trees. Some time after it is full, writes are refused.",
+        "Page file size limit. When it is reached, flushes fail and writes are eventually rejected.",
     ),
     Key::usually(
         "page_cache_bytes",
         Takes::Number,
         "1073741824",
-        "Memory for pages of trees. The default is less on a machine with little memory.",
+        "Page cache size. The default is lower on machines with little memory.",
     ),
     Key::usually(
         "scrub_bytes_per_second",
         Takes::Number,
         "4194304",
-        "How fast all stored data are read, over and over, to find damage. 0 turns this off.",
+        "Read rate of the continuous scrub for corruption. 0 disables it.",
     )
     .live(),
     Key::usually(
         "ttl_delay_seconds",
         Takes::Number,
         "60",
-        "How long after its time an item is deleted that expires. Until then reads still show it.",
+        "Delay between an item's TTL expiry and its deletion. Reads return the item until then.",
     )
     .live(),
-    Key::usually(
-        "ttl_deletes_per_second",
-        Takes::Number,
-        "1000",
-        "How many items expire in a second, at most. The others wait.",
-    )
-    .live(),
-    Key::usually(
-        "index_fill_bytes_per_second",
-        Takes::Number,
-        "16777216",
-        "How fast items are read for new indexes.",
-    )
-    .live(),
+    Key::usually("ttl_deletes_per_second", Takes::Number, "1000", "Maximum TTL deletions per second.").live(),
+    Key::usually("index_fill_bytes_per_second", Takes::Number, "16777216", "Read rate of index backfills.")
+        .live(),
     Key::optional(
         "partition_bytes_max",
         Takes::Number,
@@ -207,16 +177,15 @@ const ADMISSION: &[Key] = &[
         "throttle",
         Takes::Switch,
         "true",
-        "Whether requests are refused that exceed what their table or their partition may take. They are counted \
-         anyway.",
+        "Throttle requests that exceed the throughput of their table or partition. Usage is metered either way.",
     )
     .live(),
     Key::usually(
         "partition_units",
         Takes::Number,
         "20000",
-        "What one partition may take: so many write units a second, or three times as many read units. It is split if \
-         it takes most of that for a while, and if a split helps.",
+        "Throughput limit per partition: this many write units per second, or three times as many read \
+         units. A partition that stays near the limit is split if that spreads its load.",
     )
     .live(),
 ];
@@ -229,8 +198,8 @@ const ARCHIVE: &[Key] = &[
         "when",
         Takes::Text,
         "\"always\"",
-        "From when on an archive is kept: \"always\", or \"asked\" for a directory that stays empty until somebody wants \
-         point-in-time recovery or a backup.",
+        "When to archive: \"always\", or \"asked\" (directories only) to start when point-in-time recovery \
+         or a backup is first requested.",
     ),
     Key::usually(
         "every_seconds",
@@ -243,14 +212,14 @@ const ARCHIVE: &[Key] = &[
         "backlog_bytes",
         Takes::Number,
         "0",
-        "How much of each shard's log may wait while the store is away. 0 stands for a quarter of \
-         `storage.wal_bytes_max`, which is the most.",
+        "WAL bytes per shard to retain while the object store is unavailable. 0 means the maximum, a \
+         quarter of `storage.wal_bytes_max`.",
     ),
     Key::usually(
         "reference_bytes_per_second",
         Takes::Number,
         "4194304",
-        "How fast each shard reads what it holds to compare it with the archive.",
+        "Read rate per shard for verifying replicas against the archive.",
     )
     .live(),
 ];

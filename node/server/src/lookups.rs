@@ -71,7 +71,7 @@ pub async fn look_up(
     let questions = decode::<LookUps>(frame).map_err(malformed)?;
     let count = questions.asked.len();
     if count > LOOK_UPS_MAX {
-        let message = format!("{count} look-ups in one message; at most {LOOK_UPS_MAX} are answered");
+        let message = format!("{count} lookups in one message exceed the limit of {LOOK_UPS_MAX}");
         return Err(Unanswered::new(RefusalCode::Invalid, message));
     }
     check_whole(keeper)?;
@@ -83,7 +83,7 @@ pub async fn look_up(
             None => Some(format!("this server is {SURE_PATIENCE_MAX:?} behind the catalogue")),
         };
         if let Some(fault) = fault {
-            let message = format!("nobody says which tables there are now: {fault}; try again");
+            let message = format!("cannot confirm the current table list: {fault}; retry shortly");
             return Err(Unanswered::new(RefusalCode::Overloaded, message));
         }
     }
@@ -103,7 +103,7 @@ pub async fn compare(keeper: &CoreKeeper, frame: &Frame) -> Result<Bytes, Unansw
 }
 
 fn check_whole(keeper: &CoreKeeper) -> Result<(), Unanswered> {
-    let message = "this metadata server does not know all tables yet";
+    let message = "this metadata server has not loaded all tables yet";
     if keeper.is_whole() { Ok(()) } else { Err(Unanswered::new(RefusalCode::Overloaded, message)) }
 }
 

@@ -6,25 +6,25 @@ use metrics::{Counter, Gauge, Label};
 
 /// Numbers that only rise.
 const COUNTERS: [Metric; 3] = [
-    Metric::counter("evenkeel_metadata_lookups_total", "Look-ups of tables and partitions answered."),
+    Metric::counter("evenkeel_metadata_lookups_total", "Table and partition lookups served."),
     Metric::counter(
         "evenkeel_metadata_words_total",
-        "Changes of members and leaders that leaders have told.",
+        "Membership and leader changes reported by partition leaders.",
     ),
     Metric::counter(
         "evenkeel_metadata_mended_total",
-        "Entries that were found to differ from other metadata servers, and put right.",
+        "Entries repaired by anti-entropy with other metadata servers.",
     ),
 ];
 /// Numbers that rise and fall.
 const GAUGES: [Metric; 4] = [
     Metric::gauge(
         "evenkeel_metadata_whole",
-        "1 if the core knows every table and may answer look-ups, else 0.",
+        "1 if the core has loaded every table and can serve lookups, else 0.",
     ),
-    Metric::gauge("evenkeel_metadata_tables", "Tables that the core knows."),
-    Metric::gauge("evenkeel_metadata_partitions", "Partitions whose places the core knows."),
-    Metric::gauge("evenkeel_metadata_partition_bytes", "Memory that these take."),
+    Metric::gauge("evenkeel_metadata_tables", "Tables in the core's partition map."),
+    Metric::gauge("evenkeel_metadata_partitions", "Partitions in the core's partition map."),
+    Metric::gauge("evenkeel_metadata_partition_bytes", "Memory used by the partitions in the map."),
 ];
 
 /// All of them.

@@ -48,7 +48,7 @@ impl Shards {
                 Err(CallError::UnderWay { place, message: refusal.message.to_string() })
             }
             Ok(refusal) => Err(CallError::Refused { place, message: refusal.message.to_string() }),
-            Err(_) => Err(CallError::Refused { place, message: "another member leads the group".to_owned() }),
+            Err(_) => Err(CallError::Refused { place, message: "another replica is the leader".to_owned() }),
         }
     }
 
@@ -58,7 +58,7 @@ impl Shards {
         let refused = |message: String| CallError::Refused { place: holder, message };
         if holder == self.own {
             let here = self.shard.serving(partition, generation);
-            let here = here.ok_or_else(|| refused("the catalogue is not here".to_owned()))?;
+            let here = here.ok_or_else(|| refused("this shard has no catalogue replica".to_owned()))?;
             let found = here.get(&key).await.map_err(|error| refused(error.to_string()))?;
             return Ok(found.map(|stored| stored.to_vec()));
         }
@@ -199,6 +199,6 @@ fn read_state(answer: &Frame) -> Result<Option<MemberState>, String> {
                 _ => Err(refusal.message.to_string()),
             }
         }
-        _ => Err("its answer makes no sense".to_owned()),
+        _ => Err("invalid response".to_owned()),
     }
 }

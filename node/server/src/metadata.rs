@@ -55,7 +55,7 @@ pub fn start(config: MetadataConfig, given_up: &AtomicBool) -> Result<MetadataHa
     config.check()?;
     let (identity, renewal) = Identity::follow(Owner::Metadata, &config.tls)?;
     let limits = raise_limits();
-    tracing::info!(listen = %config.metadata.listen, ?limits, "metadata server starts");
+    tracing::info!(listen = %config.metadata.listen, ?limits, "metadata server starting");
     let (stop, stopped) = watch::channel(false);
     let (end, ended) = tokio::sync::mpsc::channel(1);
     let (ready, is_ready) = mpsc::channel();

@@ -71,46 +71,41 @@ const fn gauge(name: &'static str, help: &'static str, read: Read) -> (Metric, R
 }
 
 /// Requests by their kind.
-pub const REQUESTS: Metric =
-    Metric::counter("evenkeel_node_requests_total", "Requests that have arrived, by kind.");
+pub const REQUESTS: Metric = Metric::counter("evenkeel_node_requests_total", "Requests received, by kind.");
 /// Refused requests by their kind.
-pub const REFUSALS: Metric = Metric::counter(
-    "evenkeel_node_refusals_total",
-    "Requests that were refused or sent on to another node, by kind.",
-);
+pub const REFUSALS: Metric =
+    Metric::counter("evenkeel_node_refusals_total", "Requests rejected or redirected, by kind.");
 /// Requests that have to wait, by the reason.
 pub const THROTTLED: Metric = Metric::counter(
     "evenkeel_throttled_requests_total",
-    "Requests for items refused by reason: key_range (one partition takes no more), table or on_demand (what the owner of \
-     the table has allowed is used up), or no_room (the core had no time to spare).",
+    "Item requests throttled, by reason: key_range (partition limit), table (provisioned throughput), \
+     on_demand (on-demand maximum) or no_room (CPU saturated).",
 );
 /// What native clients read of a table.
 pub const NATIVE_READS: Metric = Metric::counter(
     "evenkeel_native_read_capacity_units_total",
-    "Read units that clients without a router have used, by the id of the table.",
+    "Read capacity units consumed by native clients, by table id.",
 );
 /// What native clients write to a table.
 pub const NATIVE_WRITES: Metric = Metric::counter(
     "evenkeel_native_write_capacity_units_total",
-    "Write units that clients without a router have used, by the id of the table.",
+    "Write capacity units consumed by native clients, by table id.",
 );
 /// Partitions of the whole cluster.
 pub const CLUSTER_PARTITIONS: Metric = Metric::gauge(
     "evenkeel_cluster_partitions",
-    "Partitions of the cluster by how many whole copies they have on nodes that run: none, one, two or three. The node \
-     that leads the catalogue counts them; the others say 0.",
+    "Partitions by number of healthy replicas on running nodes: none, one, two or three. Reported by the \
+     catalogue leader; 0 elsewhere.",
 );
 /// Copies that the cluster lacks.
 pub const CLUSTER_COPIES_MISSING: Metric = Metric::gauge(
     "evenkeel_cluster_copies_missing",
-    "Copies of partitions that the cluster has yet to make. The node that leads the catalogue counts them; the others \
-     say 0.",
+    "Replicas that the cluster has yet to create. Reported by the catalogue leader; 0 elsewhere.",
 );
 /// Replicas that do not count as copies.
 pub const CLUSTER_OUT_OF_SYNC: Metric = Metric::gauge(
     "evenkeel_cluster_replicas_out_of_sync",
-    "Replicas on running nodes that do not count as copies. The node that leads the catalogue counts them; \
-     the others say 0.",
+    "Replicas on running nodes that are out of sync. Reported by the catalogue leader; 0 elsewhere.",
 );
 /// Quarantined replicas.
 pub const QUARANTINED: Metric =
@@ -123,8 +118,8 @@ pub const JOBS_FAILING: Metric = Metric::gauge(
 /// Nodes of the whole cluster.
 pub const CLUSTER_NODES: Metric = Metric::gauge(
     "evenkeel_cluster_nodes",
-    "Nodes of the cluster by their life: joining, up, suspect, down, draining or gone. The node that leads the \
-     catalogue counts them; the others say 0.",
+    "Nodes by state (label life): joining, up, suspect, down, draining or gone. Reported by the catalogue \
+     leader; 0 elsewhere.",
 );
 
 /// Numbers that only rise.
@@ -139,149 +134,131 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         "Requests of a kind that this version does not know.",
         |s| s.requests.unknown(),
     ),
-    counter("evenkeel_wal_frames_total", "Frames written to the log. Each is one write to the disk.", |s| {
-        s.engine.frames
-    }),
+    counter("evenkeel_wal_frames_total", "WAL frames written, one disk write each.", |s| s.engine.frames),
     counter(
         "evenkeel_wal_frames_empty_total",
-        "Frames without records, which confirm that earlier ones are on the disk.",
+        "Empty WAL frames, written to mark earlier frames as durable.",
         |s| s.engine.frames_empty,
     ),
-    counter("evenkeel_wal_records_total", "Records written to the log.", |s| s.engine.records),
-    counter("evenkeel_wal_written_bytes_total", "Bytes written to the log, padding included.", |s| {
+    counter("evenkeel_wal_records_total", "WAL records written.", |s| s.engine.records),
+    counter("evenkeel_wal_written_bytes_total", "WAL bytes written, including padding.", |s| {
         s.engine.frame_bytes
     }),
     counter(
         "evenkeel_entries_read_back_total",
-        "Entries read back from the log for copies that were away.",
+        "Entries read from the WAL to catch up lagging replicas.",
         |s| s.engine.entries_read_back,
     ),
     counter(
         "evenkeel_refused_table_full_total",
-        "Writes refused because memory for new data was full. It is freed as trees on disk take the data in.",
+        "Writes rejected because the memtables were full. Flushes free this memory.",
         |s| s.engine.refused_table_full,
     ),
-    counter(
-        "evenkeel_refused_log_full_total",
-        "Writes refused because the space for the log was full.",
-        |s| s.engine.refused_log_full,
-    ),
-    counter("evenkeel_refused_disk_full_total", "Writes refused because the disk was full.", |s| {
+    counter("evenkeel_refused_log_full_total", "Writes rejected because the WAL was full.", |s| {
+        s.engine.refused_log_full
+    }),
+    counter("evenkeel_refused_disk_full_total", "Writes rejected because the disk was full.", |s| {
         s.engine.refused_disk_full
     }),
-    counter(
-        "evenkeel_refused_busy_total",
-        "Writes refused because too many waited for the log already.",
-        |s| s.engine.refused_busy,
-    ),
+    counter("evenkeel_refused_busy_total", "Writes rejected because the WAL queue was full.", |s| {
+        s.engine.refused_busy
+    }),
     counter(
         "evenkeel_refused_above_share_total",
-        "Writes refused because memory or log was short and their partition used more than its share.",
+        "Writes rejected because memtable or WAL space was low and their partition exceeded its fair share.",
         |s| s.engine.refused_above_share,
     ),
-    counter("evenkeel_merges_total", "Merges of new data into trees on disk.", |s| s.merges.merges),
+    counter("evenkeel_merges_total", "Memtable flushes into the on-disk B-trees.", |s| s.merges.merges),
     counter(
         "evenkeel_merges_at_marks_total",
-        "Merges that ended at a mark, where the copies of a partition can be compared.",
+        "Memtable flushes that ended at a consistency point, where replicas are compared.",
         |s| s.merges.marks,
     ),
     counter(
         "evenkeel_marks_passed_over_total",
-        "Marks that a copy reached too late to be compared there.",
+        "Consistency points that a replica reached too late for comparison.",
         |s| s.merges.marks_passed,
     ),
-    counter("evenkeel_flips_total", "Times that new trees on disk were put into force.", |s| s.merges.flips),
+    counter("evenkeel_flips_total", "Checkpoints committed.", |s| s.merges.flips),
     counter(
         "evenkeel_checkpoints_failed_total",
-        "Merges and flips that failed. They are tried again; if this goes on rising, look at the disk.",
+        "Failed memtable flushes and checkpoints. They are retried; if this keeps rising, check the disk.",
         |s| s.merges.failed,
     ),
     counter(
         "evenkeel_inner_pages_unreleased_total",
-        "Unreadable pages of dropped trees. The space below them stays taken.",
+        "Unreadable inner pages of dropped B-trees. The space of their subtrees is not reclaimed.",
         |s| s.merges.unreleased,
     ),
-    counter("evenkeel_scrub_rounds_total", "Times that everything stored was read to find damage.", |s| {
+    counter("evenkeel_scrub_rounds_total", "Completed scrub passes over all stored data.", |s| {
         s.scrub.rounds
     }),
-    counter("evenkeel_scrub_pages_total", "Pages of trees read to find damage.", |s| s.scrub.pages),
-    counter("evenkeel_scrub_frames_total", "Frames of the log read to find damage.", |s| s.scrub.frames),
-    counter("evenkeel_scrub_bytes_total", "Bytes read to find damage.", |s| s.scrub.bytes),
-    counter(
-        "evenkeel_page_cache_hits_total",
-        "Pages of trees that were in memory when they were needed.",
-        |s| s.cache.inner_hits + s.cache.leaf_hits,
-    ),
-    counter(
-        "evenkeel_page_cache_misses_total",
-        "Pages of trees that were not in memory when they were needed.",
-        |s| s.cache.inner_misses + s.cache.leaf_misses,
-    ),
-    counter("evenkeel_page_read_bytes_total", "Bytes of trees read from the disk.", |s| {
+    counter("evenkeel_scrub_pages_total", "B-tree pages scrubbed.", |s| s.scrub.pages),
+    counter("evenkeel_scrub_frames_total", "WAL frames scrubbed.", |s| s.scrub.frames),
+    counter("evenkeel_scrub_bytes_total", "Bytes scrubbed.", |s| s.scrub.bytes),
+    counter("evenkeel_page_cache_hits_total", "Page cache hits.", |s| s.cache.inner_hits + s.cache.leaf_hits),
+    counter("evenkeel_page_cache_misses_total", "Page cache misses.", |s| {
+        s.cache.inner_misses + s.cache.leaf_misses
+    }),
+    counter("evenkeel_page_read_bytes_total", "Bytes of B-tree pages read from disk.", |s| {
         s.cache.device_read_bytes
     }),
-    counter("evenkeel_partition_splits_total", "Times that a copy here was split with its partition.", |s| {
+    counter("evenkeel_partition_splits_total", "Partition splits applied by local replicas.", |s| {
         s.shard.split_count()
     }),
-    counter("evenkeel_snapshots_installed_total", "Snapshots that replicas here have installed.", |s| {
+    counter("evenkeel_snapshots_installed_total", "Snapshots installed by local replicas.", |s| {
         s.shard.snapshots_installed()
     }),
-    counter("evenkeel_mended_partitions_total", "Damaged copies that were replaced by whole ones.", |s| {
+    counter("evenkeel_mended_partitions_total", "Corrupt replicas repaired from a healthy replica.", |s| {
         s.shard.mended_count()
     }),
     counter(
         "evenkeel_clock_pauses_total",
-        "Times that the machine or this core stood still for so long that leaders had to ask the others again.",
+        "Machine or core pauses long enough to invalidate leader leases.",
         |s| s.shard.pause_count(),
     ),
-    counter(
-        "evenkeel_replica_comparisons_total",
-        "Times that a copy was compared with that of its leader here.",
-        |s| s.shard.comparison_counts().0,
-    ),
-    counter(
-        "evenkeel_replica_differences_total",
-        "Copies that were found to differ from that of their leader here.",
-        |s| s.shard.comparison_counts().1,
-    ),
-    counter("evenkeel_index_changes_sent_total", "Changes that global indexes have taken from here.", |s| {
+    counter("evenkeel_replica_comparisons_total", "Replica consistency checks run by local leaders.", |s| {
+        s.shard.comparison_counts().0
+    }),
+    counter("evenkeel_replica_differences_total", "Replicas found to differ from their local leader.", |s| {
+        s.shard.comparison_counts().1
+    }),
+    counter("evenkeel_index_changes_sent_total", "Changes delivered to global indexes.", |s| {
         s.changes.sent.get()
     }),
-    counter("evenkeel_index_filled_items_total", "Items read here for new global indexes.", |s| {
+    counter("evenkeel_index_filled_items_total", "Items read for global index backfills.", |s| {
         s.changes.refilled.get()
     }),
-    counter("evenkeel_expired_items_total", "Items deleted because their time had come.", |s| {
-        s.changes.expired.get()
-    }),
+    counter("evenkeel_expired_items_total", "Items deleted by TTL.", |s| s.changes.expired.get()),
     counter(
         "evenkeel_transactions_recovered_total",
-        "Transactions finished in the place of routers or clients that had left them.",
+        "Transactions recovered after their coordinator abandoned them.",
         |s| s.changes.recovered.get(),
     ),
     counter("evenkeel_archive_objects_total", "Objects stored in the archive.", |s| {
         s.archived(|counts| &counts.objects)
     }),
-    counter("evenkeel_archive_sent_bytes_total", "Bytes of these objects.", |s| {
+    counter("evenkeel_archive_sent_bytes_total", "Bytes uploaded to the archive.", |s| {
         s.archived(|counts| &counts.sent_bytes)
     }),
-    counter(
-        "evenkeel_archive_failures_total",
-        "Calls of the archive's store that have failed although they were tried again.",
-        |s| s.archived(|counts| &counts.failures),
-    ),
+    counter("evenkeel_archive_failures_total", "Object store requests that failed after retries.", |s| {
+        s.archived(|counts| &counts.failures)
+    }),
     counter(
         "evenkeel_archive_gaps_total",
-        "Times that seconds of a partition were lost to the archive. Its table cannot be restored to these.",
+        "Gaps in a partition's archive. Its table cannot be restored to a time inside a gap.",
         |s| s.archived(|counts| &counts.gaps),
     ),
     counter(
         "evenkeel_archive_references_total",
-        "Times that what copies agree on was compared with the archive.",
+        "Verifications of replica checksums against the archive.",
         |s| s.archived(|counts| &counts.references),
     ),
-    counter("evenkeel_archive_differences_total", "Times that the archive held something else.", |s| {
-        s.archived(|counts| &counts.differences)
-    }),
+    counter(
+        "evenkeel_archive_differences_total",
+        "Verifications in which the archive differed from the replicas.",
+        |s| s.archived(|counts| &counts.differences),
+    ),
     counter("evenkeel_link_messages_sent_total", "Messages sent to other cores of the cluster.", |s| {
         s.links.counts().sent.get()
     }),
@@ -292,15 +269,13 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     ),
     counter(
         "evenkeel_link_messages_dropped_total",
-        "Messages to other cores dropped because the link was down or full. What matters is sent again.",
+        "Messages to other cores dropped because the link was down or full. Replication resends what it needs.",
         |s| s.links.counts().dropped.get(),
     ),
-    counter("evenkeel_links_made_total", "Links made to other cores, by either side.", |s| {
+    counter("evenkeel_links_made_total", "Links established with other cores, inbound and outbound.", |s| {
         s.links.counts().made.get()
     }),
-    counter("evenkeel_quic_turns_total", "Times that the core looked after its socket.", |s| {
-        s.endpoint.turns
-    }),
+    counter("evenkeel_quic_turns_total", "Iterations of the QUIC socket's poll loop.", |s| s.endpoint.turns),
     counter("evenkeel_quic_datagrams_received_total", "Datagrams received, from clients and nodes.", |s| {
         s.endpoint.datagrams_received
     }),
@@ -320,105 +295,87 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         "Connections closed because a message was malformed.",
         |s| s.endpoint.frames_malformed,
     ),
-    counter("evenkeel_quic_connections_opened_total", "Connections made, by either side.", |s| {
+    counter("evenkeel_quic_connections_opened_total", "Connections opened, inbound and outbound.", |s| {
         s.endpoint.connections_opened
     }),
-    counter(
-        "evenkeel_quic_connections_lost_total",
-        "Connections that have ended, for whatever reason.",
-        |s| s.endpoint.connections_lost,
-    ),
-    counter(
-        "evenkeel_quic_connections_refused_total",
-        "Connections refused because there were too many.",
-        |s| s.endpoint.connections_refused,
-    ),
+    counter("evenkeel_quic_connections_lost_total", "Connections closed for any reason.", |s| {
+        s.endpoint.connections_lost
+    }),
+    counter("evenkeel_quic_connections_refused_total", "Connections refused at the connection limit.", |s| {
+        s.endpoint.connections_refused
+    }),
 ];
 
 /// Numbers that rise and fall.
 pub const GAUGES: &[(Metric, Read)] = &[
-    gauge("evenkeel_node_requests_under_way", "Requests being carried out.", |s| s.requests.under_way()),
+    gauge("evenkeel_node_requests_under_way", "Requests in flight.", |s| s.requests.under_way()),
     gauge("evenkeel_node_connections", "Open connections of clients and nodes.", |s| {
         s.requests.connections()
     }),
-    gauge("evenkeel_partitions", "Partitions that have a member here.", |s| s.engine.partitions),
-    gauge("evenkeel_leaders", "Partitions that are led from here.", |s| s.shard.leader_count() as u64),
+    gauge("evenkeel_partitions", "Partitions with a replica on this shard.", |s| s.engine.partitions),
+    gauge("evenkeel_leaders", "Partitions led by this shard.", |s| s.shard.leader_count() as u64),
     gauge(
         "evenkeel_sick_cores",
-        "Other cores that keep lagging or stopping, as seen from here. Log replicas stand in for their members.",
+        "Other cores that this core sees repeatedly lag or stall. Log replicas substitute for their replicas.",
         |s| s.shard.sick_count() as u64,
     ),
     gauge(
         "evenkeel_sick",
-        "1 if this core keeps lagging or stopping itself. Then it hands over what it leads.",
+        "1 if this core repeatedly lags or stalls, and therefore transfers its leaderships, else 0.",
         |s| u64::from(s.shard.is_sick()),
     ),
     gauge(
         "evenkeel_room",
-        "Time that the core has to spare: 2 for plenty, 1 for some, 0 for none. Then each partition is left with its own \
-         part.",
+        "CPU headroom of the core: 2 for plenty, 1 for some, 0 for none. At 0 each partition is limited to \
+         its allocated capacity.",
         |s| match s.meters.watch.room() {
             Room::Plenty => 2,
             Room::Scarce => 1,
             Room::None => 0,
         },
     ),
-    gauge("evenkeel_index_lag_seconds", "Age of the oldest change here that a global index lacks.", |s| {
+    gauge("evenkeel_index_lag_seconds", "Age of the oldest change not yet applied to a global index.", |s| {
         s.changes.lag_ms.get() / 1000
     }),
-    gauge("evenkeel_changes_unsent_bytes", "Changes kept here that a global index lacks.", |s| {
+    gauge("evenkeel_changes_unsent_bytes", "Bytes of changes not yet applied to a global index.", |s| {
         s.changes.unsent_bytes.get()
     }),
-    gauge("evenkeel_archive_unsent_bytes", "Log here that the archive does not have yet.", |s| {
-        s.unsent_bytes
+    gauge("evenkeel_archive_unsent_bytes", "WAL bytes not yet archived.", |s| s.unsent_bytes),
+    gauge("evenkeel_archive_unsent_seconds", "Age of the oldest write that may not be archived yet.", |s| {
+        s.unsent_seconds
     }),
-    gauge(
-        "evenkeel_archive_unsent_seconds",
-        "Age of the oldest write here that the archive may not have yet.",
-        |s| s.unsent_seconds,
-    ),
     gauge("evenkeel_links", "Links to other cores that are up.", |s| s.links.up_count() as u64),
-    gauge("evenkeel_wal_bytes", "Disk space of the log's files in use.", |s| s.engine.wal_bytes),
-    gauge("evenkeel_wal_bytes_max", "Disk space that the log may take (wal_bytes_max).", |s| {
-        s.engine.wal_bytes_max
-    }),
-    gauge("evenkeel_wal_segments_live", "Files of the log in use.", |s| s.engine.segments_live),
-    gauge("evenkeel_wal_segments_free", "Files of the log ready for use.", |s| s.engine.segments_free),
-    gauge("evenkeel_wal_writes_in_flight", "Frames of the log being written to the disk.", |s| {
+    gauge("evenkeel_wal_bytes", "Disk space of WAL segments in use.", |s| s.engine.wal_bytes),
+    gauge("evenkeel_wal_bytes_max", "WAL size limit (wal_bytes_max).", |s| s.engine.wal_bytes_max),
+    gauge("evenkeel_wal_segments_live", "WAL segments in use.", |s| s.engine.segments_live),
+    gauge("evenkeel_wal_segments_free", "WAL segments available for reuse.", |s| s.engine.segments_free),
+    gauge("evenkeel_wal_writes_in_flight", "WAL frames being written to disk.", |s| {
         s.engine.writes_in_flight
     }),
-    gauge("evenkeel_wal_frames_queued", "Frames of the log that wait to be written.", |s| {
-        s.engine.frames_queued
-    }),
-    gauge("evenkeel_table_bytes", "Memory taken by data that is not in trees on disk yet.", |s| {
-        s.engine.table_bytes
-    }),
-    gauge("evenkeel_table_bytes_max", "Memory that such data may take (table_bytes_max).", |s| {
+    gauge("evenkeel_wal_frames_queued", "WAL frames queued for writing.", |s| s.engine.frames_queued),
+    gauge("evenkeel_table_bytes", "Memory used by memtables.", |s| s.engine.table_bytes),
+    gauge("evenkeel_table_bytes_max", "Memtable memory limit (memtable_bytes_max).", |s| {
         s.engine.table_bytes_max
     }),
-    gauge(
-        "evenkeel_table_items",
-        "Items in memory that are not in trees on disk yet, deletions included.",
-        |s| s.engine.table_items,
-    ),
+    gauge("evenkeel_table_items", "Entries in memtables, including tombstones.", |s| s.engine.table_items),
     gauge(
         "evenkeel_recent_entries_bytes",
-        "Memory for recent writes that other copies may still need.",
+        "Memory used by recent log entries retained for followers.",
         |s| s.engine.recent_bytes,
     ),
-    gauge("evenkeel_outcomes_bytes", "Memory for outcomes of writes, in case a client repeats one.", |s| {
+    gauge("evenkeel_outcomes_bytes", "Memory used by write results retained to deduplicate retries.", |s| {
         s.engine.remembered_bytes
     }),
-    gauge("evenkeel_page_cache_bytes", "Memory taken by pages of trees.", |s| s.cache.bytes),
-    gauge("evenkeel_disk_used_bytes", "Disk space in use by the log and the trees.", |s| s.disk.used_bytes),
+    gauge("evenkeel_page_cache_bytes", "Memory used by the page cache.", |s| s.cache.bytes),
+    gauge("evenkeel_disk_used_bytes", "Disk space used by the WAL and the B-trees.", |s| s.disk.used_bytes),
     gauge(
         "evenkeel_disk_room_bytes",
-        "Disk space for more data: the shard's part of what the disk has free, within page_bytes_max.",
+        "Disk space available to the shard: its share of the free space, capped by page_bytes_max.",
         |s| s.room_bytes,
     ),
     gauge(
         "evenkeel_disk_full",
-        "1 while the disk is so full that the node only reads and deletes, else 0.",
+        "1 while the disk is full and the node serves only reads and deletes, else 0.",
         |s| u64::from(s.shard.is_disk_full()),
     ),
     gauge("evenkeel_replicas_receiving_snapshot", "Replicas here that are receiving a snapshot.", |s| {
@@ -434,9 +391,9 @@ pub const GAUGES: &[(Metric, Read)] = &[
         "Age of the oldest prepared transaction in partitions led here. It restarts at 0 when the leader changes.",
         |s| s.health.health.oldest_prepared.map_or(0, |oldest| oldest.age_ms / 1000),
     ),
-    gauge("evenkeel_bad_pages", "Damaged pages of trees that are still in use.", |s| s.scrub.bad_pages),
-    gauge("evenkeel_bad_frames", "Damaged frames of the log that are still needed.", |s| s.scrub.bad_frames),
-    gauge("evenkeel_damaged_partitions", "Copies here that are damaged and not replaced yet.", |s| {
+    gauge("evenkeel_bad_pages", "Corrupt B-tree pages still in use.", |s| s.scrub.bad_pages),
+    gauge("evenkeel_bad_frames", "Corrupt WAL frames still needed.", |s| s.scrub.bad_frames),
+    gauge("evenkeel_damaged_partitions", "Corrupt local replicas awaiting repair.", |s| {
         s.shard.damaged_count() as u64
     }),
 ];

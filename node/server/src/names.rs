@@ -92,7 +92,7 @@ impl Names {
         }
         match known.addresses.is_empty() {
             false if is_fresh || waited >= PATIENCE => Some(Ok(known.addresses.clone())),
-            true if is_fresh => Some(Err(format!("host {name} is not found: {}", known.fault))),
+            true if is_fresh => Some(Err(format!("cannot resolve host {name}: {}", known.fault))),
             _ => None,
         }
     }
@@ -176,7 +176,7 @@ mod tests {
     fn a_name_without_an_address_is_an_error_that_says_why() {
         let names = Arc::new(Names::new(LONG, |_| Err(io::Error::other("no such name"))));
         let error = wait(|| names.look("db9", Duration::ZERO)).unwrap_err();
-        assert_eq!(error, "host db9 is not found: no such name");
+        assert_eq!(error, "cannot resolve host db9: no such name");
         let names = Arc::new(Names::new(LONG, |_| Ok(Vec::new())));
         assert!(wait(|| names.look("db9", Duration::ZERO)).is_err());
     }

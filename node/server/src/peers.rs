@@ -196,10 +196,10 @@ impl Peers {
         let found = Place::from(&welcome.place);
         let version = u16::from(welcome.version);
         if !frame::versions().contains(&version) {
-            return Err(format!("it settled on protocol version {version}, which was not offered"));
+            return Err(format!("the peer chose protocol version {version}, which was not offered"));
         }
         if found != place {
-            return Err(format!("{found} answers at its address"));
+            return Err(format!("its address is used by {found}"));
         }
         welcome.nodes.iter().for_each(|node| self.nodes.hear_of(node.into()));
         welcome.catalogue.iter().for_each(|holder| self.nodes.hear_of_holder(holder.into()));
@@ -208,7 +208,7 @@ impl Peers {
 
     /// Asks the shards that hold the catalogue, except `own`, where a node is. Their answers are noted when they arrive.
     pub fn look_for(self: &Rc<Self>, node: NodeId, own: Place) {
-        tracing::debug!(%node, "looked for");
+        tracing::debug!(%node, "looking up node address");
         for holder in self.nodes.holders() {
             if holder == own || self.nodes.address(holder).is_none() {
                 continue;
@@ -250,7 +250,7 @@ impl Peers {
         match sent {
             Ok(()) => match self.core.runtime().within(PEER_CALL_TIMEOUT, receiver).await {
                 Some(answer) => answer.map_err(|_| lost(&lane.connection())),
-                None => Err(format!("no answer within {PEER_CALL_TIMEOUT:?}")),
+                None => Err(format!("no response within {PEER_CALL_TIMEOUT:?}")),
             },
             Err(_) => Err(lost(&lane.connection())),
         }

@@ -29,8 +29,8 @@ pub const REMOVED_STATUS: u8 = 3;
 const START_LOOK_PAUSE: Duration = Duration::from_millis(20);
 
 /// What a node says whose file has not been changed after the first start.
-const STILL_FORMING: &str = "this node has been started before, and its file still says form = true under [cluster]. \
-     Set it to false: if the disk were lost, the node would found the catalogue a second time";
+const STILL_FORMING: &str = "this node is already initialised, but its configuration still has form = true (or bootstrap = true) \
+     under [cluster]. Set it to false: after a disk loss the node would create a second catalogue";
 
 /// Who has a fault. No node has the number 0: it stands for a metadata server of its own.
 fn named(node: u32, shard: Option<ShardId>) -> String {
@@ -86,7 +86,7 @@ pub enum NodeError {
         source: CoreError,
     },
     /// It was told to stop before it had started.
-    #[error("{} was stopped while it started", named(*.node, None))]
+    #[error("{} was stopped during startup", named(*.node, None))]
     Stopped {
         /// The node.
         node: u32,
@@ -152,7 +152,7 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
     let (identity, renewal) = Identity::follow(Owner::Node(NodeId(config.node.id)), &config.tls)?;
     let store = open_store(&config)?;
     let limits = raise_limits();
-    tracing::info!(node = config.node.id, ?limits, "node starts");
+    tracing::info!(node = config.node.id, ?limits, "node starting");
     warn_of_shortage(&config, limits);
     if config.cluster.form && !store.is_fresh {
         tracing::warn!(node = config.node.id, "{STILL_FORMING}");

@@ -33,7 +33,7 @@ pub async fn register(plan: &ShardPlan, service: &Service) -> Result<(), ShardEr
         }
     };
     let waits = |silent: &[Place]| {
-        tracing::warn!("node {} waits for the cluster: {}", own.node, awaited(service, silent));
+        tracing::warn!("node {} is waiting for the cluster: {}", own.node, awaited(service, silent));
     };
     let registered = joining::register(&service.runtime, own, || service.catalogue(), ask, waits).await;
     registered.map_err(ShardError::Refused)
@@ -47,14 +47,15 @@ fn awaited(service: &Service, silent: &[Place]) -> String {
     };
     match silent {
         [] if service.catalogue().is_empty() => {
-            "no node that its file names has said yet where the catalogue is; one of them must run".to_owned()
+            "no node in cluster.nodes has reported the catalogue's location yet; at least one must be running"
+                .to_owned()
         }
-        [] => "those who hold the catalogue do not agree yet on who leads".to_owned(),
+        [] => "the catalogue nodes have not elected a leader yet".to_owned(),
         _ => {
             let names = silent.iter().map(name).collect::<Vec<_>>().join(" and ");
             let reason = silent.iter().find_map(|place| service.peers.failure(*place));
             format!(
-                "no answer from {names}{}",
+                "no response from {names}{}",
                 reason.map_or_else(String::new, |reason| format!("; {reason}"))
             )
         }

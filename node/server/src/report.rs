@@ -175,6 +175,6 @@ impl ClusterGauges {
 fn tell_of_differences(shard: &CoreShard) {
     for Difference { partition, mark, members: [leader, member], ranges } in shard.take_differences() {
         let count = ranges.len();
-        tracing::error!(%partition, %mark, %leader, %member, ranges = count, "replicas hold different content");
+        tracing::error!(%partition, %mark, %leader, %member, ranges = count, "replicas have diverged");
     }
 }

@@ -308,14 +308,17 @@ impl Service {
     ) -> Result<Bytes, Unanswered> {
         if caller.in_flight.get() > REQUESTS_IN_FLIGHT_MAX {
             let message =
-                format!("more than {REQUESTS_IN_FLIGHT_MAX} requests of this connection are under way");
+                format!("more than {REQUESTS_IN_FLIGHT_MAX} requests are in flight on this connection");
             return Err(Unanswered::new(RefusalCode::Overloaded, message));
         }
         if kind == Some(Kind::Hello) {
             return self.hello(caller, &frame);
         }
         if caller.version.get() == 0 {
-            return Err(Unanswered::new(RefusalCode::Mismatch, "a connection begins with Hello"));
+            return Err(Unanswered::new(
+                RefusalCode::Mismatch,
+                "the first message on a connection must be Hello",
+            ));
         }
         match kind {
             Some(Kind::Join) => Ok(reply(&frame.header, &self.links.join(lane, &frame)?)),
@@ -412,7 +415,7 @@ impl Service {
             Some(Kind::CompareMaps) => self.compare_maps(frame).await,
             Some(Kind::AskMetadata) => self.metadata_state(frame),
             _ => {
-                let message = format!("requests of kind {:#06x} are not known here", frame.header.kind);
+                let message = format!("unknown request kind {:#06x}", frame.header.kind);
                 Err(Unanswered::new(RefusalCode::Unsupported, message))
             }
         }

@@ -61,7 +61,7 @@ pub enum ShardError {
     #[error(transparent)]
     Disk(#[from] evenkeel_driver::OpenError),
     /// The log could not be opened.
-    #[error("the log in {} does not open: {source}", directory.display())]
+    #[error("cannot open the WAL in {}: {source}", directory.display())]
     Engine {
         /// The shard's directory.
         directory: PathBuf,
@@ -78,7 +78,7 @@ pub enum ShardError {
     #[error("the catalogue could not be created: {0}")]
     Catalogue(#[from] CreateError),
     /// The cluster does not take the node in.
-    #[error("the cluster refuses this node: {0}")]
+    #[error("the cluster rejected this node: {0}")]
     Refused(Rejected),
     /// The shard has stopped while the node was running.
     #[error(transparent)]
@@ -290,7 +290,7 @@ pub fn renew_identity(endpoint: &Endpoint, identity: &mut watch::Receiver<Identi
     }
     let Identity { server, client, .. } = identity.borrow_and_update().clone();
     if let Err(error) = endpoint.renew(Some(server), client) {
-        tracing::error!("renewed certificates are not used: {error}");
+        tracing::error!("cannot load the renewed certificates: {error}");
     }
 }
 
@@ -298,9 +298,9 @@ fn tell_of_disk(plan: &ShardPlan, is_full: bool) {
     let (node, data) = (plan.config.node.id, plan.config.node.data.display());
     match is_full {
         true => {
-            tracing::error!(node, %data, "the disk is full: until there is room on it this node reads and deletes only")
+            tracing::error!(node, %data, "the disk is full: this node serves only reads and deletes until space is freed")
         }
-        false => tracing::info!(node, %data, "there is room on the disk again"),
+        false => tracing::info!(node, %data, "disk space is available again"),
     }
 }
 
@@ -341,14 +341,14 @@ async fn open_engine(
     let began_ns = runtime.now_ns();
     let opened = match Engine::open(disk.clone(), runtime, config.clone()).await {
         Err(damage @ OpenError::Corrupt { .. }) => {
-            tracing::error!(node = plan.config.node.id, shard = plan.shard.0, "damage on the disk: {damage}");
+            tracing::error!(node = plan.config.node.id, shard = plan.shard.0, "disk corruption: {damage}");
             Engine::salvage(disk, runtime, config).await
         }
         opened => opened,
     };
     let (engine, recovery) = opened.map_err(|source| ShardError::Engine { directory, source })?;
     for gap in &recovery.gaps {
-        tracing::error!(node = plan.config.node.id, shard = plan.shard.0, "damage on the disk: {gap}");
+        tracing::error!(node = plan.config.node.id, shard = plan.shard.0, "disk corruption: {gap}");
     }
     tracing::info!(
         node = plan.config.node.id,
@@ -357,10 +357,15 @@ async fn open_engine(
         entries = recovery.entries,
         log_bytes = recovery.bytes,
         milliseconds = (runtime.now_ns() - began_ns) / 1_000_000,
-        "log read"
+        "WAL replayed"
     );
     if let Some(cut) = &recovery.cut {
-        tracing::info!(node = plan.config.node.id, shard = plan.shard.0, ?cut, "unacknowledged tail cut");
+        tracing::info!(
+            node = plan.config.node.id,
+            shard = plan.shard.0,
+            ?cut,
+            "unacknowledged WAL tail truncated"
+        );
     }
     Ok((engine, recovery))
 }
@@ -389,7 +394,7 @@ fn begin_scrub(core: &Core, plan: &ShardPlan, engine: &Engine<UringDisk, Glommio
     let (node, shard, under_way) = (plan.config.node.id, plan.shard.0, Rc::new(()));
     let ended = Rc::downgrade(&under_way);
     core.background().spawn(async move {
-        let report = |fault: &ScrubFault| tracing::error!(node, shard, "damage on the disk: {fault}");
+        let report = |fault: &ScrubFault| tracing::error!(node, shard, "disk corruption: {fault}");
         engine.scrub(|| live.scrub_bytes_per_second(), report).await;
         drop((engine, under_way));
     });

@@ -58,7 +58,7 @@ impl Sources for Others {
     fn compare<'a>(&'a self, at: Place, question: &'a CompareMaps) -> Reply<'a, MapsCompared> {
         Box::pin(async move {
             if self.here.as_ref().is_some_and(|here| here.own == at) {
-                let message = "its own map is the one to be compared".to_owned();
+                let message = "cannot compare a partition map with itself".to_owned();
                 return Err(CallError::Refused { place: at, message });
             }
             let answer = self.peers.call(at, question, Kind::MapsCompared).await?;

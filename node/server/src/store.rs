@@ -55,7 +55,8 @@ pub enum StoreError {
     },
     /// There are shards, but nothing says to which node they belong.
     #[error(
-        "{} holds shards but no store.toml; put the file back, or give the node a fresh id and an empty directory",
+        "{} contains shards but no store.toml; restore the file, or give the node a fresh id and an empty \
+         directory",
         data.display()
     )]
     Unnamed {

@@ -88,7 +88,7 @@ async fn wish_of(partition: &CorePartition, bytes_max: u64) -> Option<SplitWish>
     }
     let middle = partition.middle().await;
     let middle = middle.inspect_err(|error| {
-        tracing::debug!(partition = %id, %error, "its middle is not known");
+        tracing::debug!(partition = %id, %error, "cannot find a split key");
     });
     let key = middle.ok().flatten()?;
     Some(SplitWish { partition: id, generation, key, reason: SplitReason::Size })

@@ -138,7 +138,7 @@ fn a_node_answers_look_ups_if_its_file_says_so_and_not_beside_others() {
         let asked = vec![LookUp { table: "ports", sought: Sought::Nothing, key: b"" }];
         let answer = asker.ask(&lane, &LookUps { is_sure: false, asked }).await;
         let text = decode::<Refusal>(&answer).unwrap().message.to_string();
-        assert!(!state.is_whole && text.contains("no metadata server"), "{text}");
+        assert!(!state.is_whole && text.contains("not a metadata server"), "{text}");
         state.servers
     });
     assert_eq!(servers, [MetadataServer { address: "m1:7100".to_owned(), place: None }]);
@@ -208,5 +208,5 @@ fn the_start_of_a_metadata_server_waits_for_the_cluster_until_it_is_given_up() {
     let started = metadata::start(server_of(&cluster, free_port()), &AtomicBool::new(true));
     let error = started.err().expect("no node runs");
     assert!(matches!(error, NodeError::Stopped { .. }), "{error}");
-    assert_eq!(error.to_string(), "the metadata server was stopped while it started");
+    assert_eq!(error.to_string(), "the metadata server was stopped during startup");
 }

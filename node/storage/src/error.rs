@@ -12,7 +12,7 @@ use std::{fmt, time::Duration};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// The memory budget of the in-memory tables is used up; deletes are still admitted.
-    #[error("the in-memory tables are full: {used} of {max} bytes are in use")]
+    #[error("the memtables are full: {used} of {max} bytes are in use")]
     TableFull {
         /// Bytes in use once everything appended is applied.
         used: u64,
@@ -20,9 +20,7 @@ pub enum Refused {
         max: u64,
     },
     /// Little is left of a shared budget, and this partition uses more than its share of it: others come first.
-    #[error(
-        "the {of} are nearly full, and this partition takes {used} bytes, which is more than its share of {share}"
-    )]
+    #[error("the {of} are nearly full, and this partition uses {used} bytes, more than its share of {share}")]
     AboveShare {
         /// What is nearly full.
         of: Shared,
@@ -32,7 +30,7 @@ pub enum Refused {
         share: u64,
     },
     /// The log holds as many segments as it may, and none of them can be released.
-    #[error("the log is full: {used} of {max} bytes are in use")]
+    #[error("the WAL is full: {used} of {max} bytes are in use")]
     LogFull {
         /// Bytes of the segments in use.
         used: u64,
@@ -40,10 +38,10 @@ pub enum Refused {
         max: u64,
     },
     /// The disk has no room for the write, although the budgets do.
-    #[error("the disk is full: until there is room on it, only deletions are written")]
+    #[error("the disk is full: only deletes are accepted until space is freed")]
     DiskFull,
     /// More is waiting to be written than the queue holds.
-    #[error("the log is busy")]
+    #[error("the WAL queue is full")]
     Busy,
     /// The entry does not fit into one frame, now or ever.
     #[error(
@@ -71,8 +69,8 @@ pub enum Shared {
 impl fmt::Display for Shared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Shared::Tables => "in-memory tables",
-            Shared::Log => "segments of the log",
+            Shared::Tables => "memtables",
+            Shared::Log => "WAL segments",
         })
     }
 }
@@ -98,10 +96,10 @@ impl Refused {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalFailed {
     /// The device refused or failed a write.
-    #[error("the log has stopped: {0}")]
+    #[error("the WAL has stopped: {0}")]
     Disk(#[from] DiskError),
     /// The engine was closed before the entry was durable.
-    #[error("the log has stopped: it was closed")]
+    #[error("the WAL has stopped: it was closed")]
     Closed,
 }
 
@@ -109,7 +107,7 @@ pub enum WalFailed {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PartitionError {
     /// It is there already, in this or another generation.
-    #[error("partition {id} exists already, in generation {generation}")]
+    #[error("partition {id} already exists, in generation {generation}")]
     Exists {
         /// The partition.
         id: PartitionId,
@@ -159,7 +157,7 @@ pub enum ReadError {
 
 /// A table has as many frozen generations as it may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{max} frozen generations of the table are still in use")]
+#[error("{max} immutable memtables are still in use")]
 pub struct TooManyFrozen {
     /// The limit.
     pub max: usize,
@@ -172,7 +170,7 @@ pub enum OpenError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The configuration contradicts itself or the files.
-    #[error("the configuration of the log cannot work: {reason}")]
+    #[error("invalid WAL configuration: {reason}")]
     Config {
         /// Which rule it breaks.
         reason: &'static str,

@@ -189,6 +189,6 @@ fn a_half_that_is_lost_is_missed() {
     else {
         panic!("nobody has missed it")
     };
-    assert_eq!(expected, format!("partition {P1}, which it comes from, or its end"));
-    assert!(found.starts_with("only the split that made it"), "{found}");
+    assert_eq!(expected, format!("its parent partition {P1}, or its deletion"));
+    assert!(found.starts_with("only the split that created it"), "{found}");
 }

@@ -149,7 +149,7 @@ pub enum FrameError {
         found: u32,
     },
     /// Not exactly one frame.
-    #[error("{found} bytes are not one whole frame")]
+    #[error("{found} bytes are not exactly one frame")]
     Length {
         /// Bytes found.
         found: usize,

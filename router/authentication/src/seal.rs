@@ -61,10 +61,10 @@ pub enum KeyFileError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
     /// It is too short, or of a version that this program does not know.
-    #[error("the stored secret is malformed, or sealed by a newer version of Evenkeel")]
+    #[error("the stored secret is malformed, or was encrypted by a newer version of Evenkeel")]
     Malformed,
     /// It was sealed with another key.
-    #[error("the secret was sealed with another key file")]
+    #[error("the secret was encrypted with another key file")]
     OtherKey,
     /// It was changed, or belongs to somebody else.
     #[error("the secret was changed, or belongs to another user")]

@@ -88,7 +88,7 @@ impl Client {
         loop {
             sleep(LOOK_EVERY).await;
             if let Err(error) = self.tell_ended(windows, teller, now_s()).await {
-                tracing::debug!(%error, "how available the cluster was is not told yet");
+                tracing::debug!(%error, "cannot send the availability report yet");
                 sleep(AGAIN_AFTER).await;
             }
         }
@@ -112,7 +112,7 @@ impl Client {
             match told {
                 Ok(told) => take(told),
                 Err(fault) => {
-                    tracing::warn!(%fault, at, "something that was told of the cluster cannot be read")
+                    tracing::warn!(%fault, at, "cannot decode an availability record")
                 }
             }
         }

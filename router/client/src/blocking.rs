@@ -55,7 +55,7 @@ struct Driver {
 impl Driver {
     fn start() -> Result<Driver, Error> {
         let failed = |error: io::Error| Error::Unavailable {
-            message: format!("the thread of the client's connections cannot start: {error}"),
+            message: format!("cannot start the client's IO thread: {error}"),
         };
         let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
         let handle = runtime.handle().clone();

@@ -105,7 +105,7 @@ impl Client {
     /// to read the catalogue, of which one row is enough.
     pub async fn connect(config: ClientConfig) -> Result<Client, Error> {
         if config.tells_as.as_deref() == Some("") {
-            return Err(Error::invalid("tells_as: an application needs a name"));
+            return Err(Error::invalid("report_as (tells_as): the application name must not be empty"));
         }
         let hedging = config.hedge.map(Hedging::new).transpose()?.map(Mutex::new);
         let counters = Arc::new(Counters::default());
@@ -310,6 +310,6 @@ pub(crate) fn dialer(config: &ClientConfig, counters: Arc<Counters>) -> Result<D
     // What no connection can use is refused now.
     quic_config(config.tls.get()).map_err(Error::invalid)?;
     let endpoint = Endpoint::bind(counters.clone())
-        .map_err(|error| Error::Unavailable { message: format!("no UDP socket can be opened: {error}") })?;
+        .map_err(|error| Error::Unavailable { message: format!("cannot open a UDP socket: {error}") })?;
     Ok(Dialer::new(endpoint, config.tls.clone(), config.cluster, random(), counters))
 }

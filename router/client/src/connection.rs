@@ -75,7 +75,7 @@ impl Deref for Open {
 
 impl Drop for Open {
     fn drop(&mut self) {
-        self.0.lose("the connection is not wanted any more");
+        self.0.lose("the connection is no longer needed");
     }
 }
 
@@ -218,7 +218,7 @@ impl Dialer {
         let welcome = decode::<Welcome>(&answer).map_err(ConnectFailure::new)?;
         let version = u16::from(welcome.version);
         if !evenkeel_wire::frame::versions().contains(&version) {
-            let text = format_args!("the node settled on protocol version {version}, which was not offered");
+            let text = format_args!("the node chose protocol version {version}, which was not offered");
             return Err(ConnectFailure::new(text));
         }
         let greeting = Greeting::from(welcome);
@@ -257,7 +257,7 @@ async fn watch(line: Arc<Line>, started: Instant) {
         }
         silent += 1;
         if silent >= SILENT_TICKS_MAX {
-            return line.lose("the node shows no sign of life");
+            return line.lose("the node stopped responding");
         }
         ping();
     }

@@ -187,7 +187,7 @@ impl Client {
         request: &RangeRequest,
     ) -> Result<ItemPage, Error> {
         if request.items_max == 0 || request.bytes_max == 0 {
-            return Err(Error::invalid("a range without items or bytes was asked for"));
+            return Err(Error::invalid("a range read's item and byte limits must be above 0"));
         }
         let _begun = self.inner().under_way.begin()?;
         let timed = self.inner().timing.begin(Operation::Range, table.id);
@@ -469,7 +469,7 @@ impl Step {
     fn shrink(&self, rest: &mut RangeRequest) -> Result<bool, Error> {
         if self.more {
             let Some(last) = self.part.last() else {
-                return Err(Error::internal("a page is empty but says that there is more"));
+                return Err(Error::internal("the node returned an empty page that is not the last"));
             };
             match rest.reverse {
                 false => rest.lower = [last, &[0]].concat(),

@@ -16,7 +16,7 @@ pub enum Error {
         table: String,
     },
     /// The application wants to create a table that exists.
-    #[error("a table of this name exists: {message}")]
+    #[error("the table already exists: {message}")]
     TableExists {
         /// What the cluster says.
         message: String,
@@ -28,7 +28,7 @@ pub enum Error {
         message: String,
     },
     /// The application wants to delete a table that is protected.
-    #[error("the table is protected from being deleted: {message}")]
+    #[error("the table has deletion protection enabled: {message}")]
     Protected {
         /// What the cluster says.
         message: String,
@@ -64,7 +64,7 @@ pub enum Error {
         message: String,
     },
     /// The condition of a write does not hold; nothing was written.
-    #[error("the condition does not hold")]
+    #[error("the condition check failed")]
     ConditionFailed {
         /// The item that is there, if it was asked for and there is one.
         old: Option<StoredItem>,
@@ -116,20 +116,20 @@ pub enum Error {
         message: String,
     },
     /// The data is on a page of the disk that is damaged; nothing was done.
-    #[error("a copy of the data is damaged: {message}")]
+    #[error("a replica is corrupt: {message}")]
     Damaged {
         /// What the node found, and where.
         message: String,
     },
     /// The operation's time was up; nothing was done.
-    #[error("no answer in time: {message}")]
+    #[error("timed out: {message}")]
     Expired {
         /// What the operation was waiting for.
         message: String,
     },
     /// The write may have happened or not: the answer was lost. The application knows whether it may be
     /// repeated.
-    #[error("the write may have happened or not: {message}")]
+    #[error("the write may or may not have been applied: {message}")]
     OutcomeUnknown {
         /// What happened instead of an answer.
         message: String,
@@ -150,7 +150,7 @@ pub enum Error {
     #[error("the client is closed")]
     Closed,
     /// A fault of Evenkeel: an answer that makes no sense.
-    #[error("internal fault: {message}")]
+    #[error("internal error: {message}")]
     Internal {
         /// What was found.
         message: String,

@@ -231,7 +231,7 @@ impl Request for ReadShard<'_> {
         Ok(FeedPage {
             next: page.next.as_ref().map(Turn::from),
             oldest: (&page.oldest).into(),
-            changes: changes.ok_or_else(|| DecodeError::Malformed("the key of a change".to_owned()))?,
+            changes: changes.ok_or_else(|| DecodeError::Malformed("invalid change record key".to_owned()))?,
         })
     }
 }

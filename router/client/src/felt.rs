@@ -157,7 +157,7 @@ pub(crate) async fn run_teller(find: impl Fn() -> Option<Client>) {
             continue;
         }
         if let Err(error) = client.tell_ended(&felt.windows, &felt.teller, now_s).await {
-            tracing::debug!(%error, "how available the cluster was is not told yet");
+            tracing::debug!(%error, "cannot send the availability report yet");
             tell_at = Instant::now() + AGAIN_AFTER;
         }
     }

@@ -57,8 +57,8 @@ pub struct TlsFiles {
 pub enum ClientFileError {
     /// A file cannot be read.
     #[error(
-        "cannot read {path}: {source}; client.toml of a cluster is in the data directory of `evenkeel dev`, or in the \
-         directory `operator` that `evenkeel init` has made", path = path.display()
+        "cannot read {path}: {source}; look for client.toml in the data directory of `evenkeel dev`, or in \
+         the `operator` directory created by `evenkeel init`", path = path.display()
     )]
     Read {
         /// The file.

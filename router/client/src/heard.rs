@@ -39,8 +39,9 @@ impl<T> Heard<T> {
         ask: impl Future<Output = Result<Vec<T>, Error>>,
     ) -> Result<Arc<[T]>, Error> {
         let (came, of_table) = (Instant::now(), self.of(table));
-        let late =
-            |_| Error::Expired { message: "others ask all partitions of the table the same".to_owned() };
+        let late = |_| Error::Expired {
+            message: "waiting for a concurrent poll of the table's partitions".to_owned(),
+        };
         let mut last = timeout_at(deadline, of_table.lock()).await.map_err(late)?;
         if let Some((asked, said)) = &*last
             && (*asked > came || suffices(*asked, said))

@@ -122,7 +122,7 @@ impl Inner {
         message: &M,
         deadline: Instant,
     ) -> Result<Frame, Error> {
-        let late = || Error::Expired { message: "the catalogue has not answered in time".to_owned() };
+        let late = || Error::Expired { message: "the catalogue request timed out".to_owned() };
         let mut route = self.catalogue(None).await?;
         let (mut aim, mut failures, mut was_lost) = (Aim::default(), 0, false);
         loop {

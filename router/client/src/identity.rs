@@ -90,7 +90,7 @@ impl Watched {
                 newest.store(config);
                 tracing::info!(%file, "renewed certificates are in use");
             }
-            Err(error) => tracing::warn!(%file, "newer certificates are not used: {error}"),
+            Err(error) => tracing::warn!(%file, "cannot load the renewed certificates: {error}"),
         }
         *seen = found;
     }

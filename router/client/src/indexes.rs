@@ -113,7 +113,7 @@ pub(crate) fn find_index(table: &TableRow, name: &str) -> Result<(KeySchema, Opt
     let index = global.iter().find(|index| index.name == name);
     let index = index.ok_or_else(|| Error::invalid(format!("table {} has no index {name}", table.name)))?;
     if index.status != IndexStatus::Active {
-        let message = format!("index {name} of table {} does not have all items", table.name);
+        let message = format!("index {name} of table {} is not ACTIVE", table.name);
         return Err(Error::TableInUse { message });
     }
     match index.key.partition.as_slice() {
@@ -123,7 +123,8 @@ pub(crate) fn find_index(table: &TableRow, name: &str) -> Result<(KeySchema, Opt
         several => {
             let names: Vec<&str> = several.iter().map(|key| key.name.as_str()).collect();
             Err(Error::invalid(format!(
-                "the partition key of index {name} is {}: read a range of encoded keys of its own table",
+                "the partition key of index {name} is {}: read an encoded key range of the index's backing \
+                 table instead",
                 names.join(" and ")
             )))
         }

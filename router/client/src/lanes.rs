@@ -35,7 +35,7 @@ pub struct Lanes<T> {
 
 /// The other side has ended: there is nobody left to tell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("nobody waits any more for what is written")]
+#[error("write cancelled: the caller has gone")]
 pub struct Ended;
 
 struct Job<T> {

@@ -158,7 +158,7 @@ impl Link {
         };
         match made.wait_for(Option::is_some).await {
             Ok(result) => result.clone().expect("waited for"),
-            Err(_) => Err(ConnectFailure("the client's runtime has ended".into())),
+            Err(_) => Err(ConnectFailure("the client's runtime has shut down".into())),
         }
     }
 
@@ -169,7 +169,7 @@ impl Link {
                 return Ok(Arc::new(connection));
             }
             let address = &self.target.address;
-            Err(ConnectFailure(format!("node {node}, shard {shard} answers at {address}").into()))
+            Err(ConnectFailure(format!("{address} is used by node {node}, shard {shard}").into()))
         });
         let described = dialed.map_err(|failure| {
             let Target { place: Place { node, shard }, address, .. } = &self.target;

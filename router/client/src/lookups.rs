@@ -153,7 +153,7 @@ impl Lookups {
 
     /// A question that is not sent.
     fn refused(self: &Arc<Self>) -> Asked {
-        let message = format!("{LOOK_UPS_WAITING_MAX} look-ups wait for answers of metadata servers already");
+        let message = format!("{LOOK_UPS_WAITING_MAX} metadata lookups are already pending");
         let batch = self.batch(None, false);
         batch.tell(Err(Failure { outcome: Outcome::Refusal(RefusalCode::Overloaded), message }));
         Asked { batch, place: 0 }
@@ -163,7 +163,7 @@ impl Lookups {
     fn send(&self, batch: Arc<Batch>) {
         let Some(server) = &batch.server else {
             self.servers.want();
-            return batch.end(Err(unanswered("no node has said where they are")));
+            return batch.end(Err(unanswered("no metadata server address is known yet")));
         };
         if let Some(connection) = server.up() {
             return connection.run(batch);
@@ -188,14 +188,18 @@ impl Lookups {
         let answer = decode::<LookedUp>(frame).map_err(unanswered)?;
         let tables: Vec<&str> = asked.look_ups().map(|look_up| look_up.table).collect();
         if answer.answers.len() != tables.len() {
-            return Err(unanswered(format_args!("{} answers to {}", answer.answers.len(), tables.len())));
+            return Err(unanswered(format_args!(
+                "{} responses for {} lookups",
+                answer.answers.len(),
+                tables.len()
+            )));
         }
         Ok(lock(&self.cache).take(&tables, answer))
     }
 }
 
 fn late() -> Failure {
-    let message = "the metadata server has not answered".to_owned();
+    let message = "the metadata server did not respond".to_owned();
     Failure { outcome: Outcome::Timeout { sent: false }, message }
 }
 

@@ -120,7 +120,7 @@ impl Inner {
         if !self.config.follow_users {
             return Ok(());
         }
-        let late = |_| Error::Expired { message: "nobody has said in time which users there are".to_owned() };
+        let late = |_| Error::Expired { message: "timed out loading the user list".to_owned() };
         timeout_at(deadline, self.mirror.refresh()).await.map_err(late)?
     }
 
@@ -148,8 +148,7 @@ impl Inner {
         // Maps follow the catalogue a moment later.
         while self.compare_once(false).await? < latest {
             if Instant::now() >= deadline {
-                let message =
-                    "no map of those who hold the catalogue is as new as its leader says".to_owned();
+                let message = "no catalogue node has caught up with the catalogue leader".to_owned();
                 return Err(Error::Unavailable { message });
             }
             sleep(USERS_PAUSE).await;
@@ -193,7 +192,7 @@ impl Inner {
         }
         // The catalogue may have moved. Whoever leads it says where to, for the next time.
         self.find_leader(Instant::now() + CATALOGUE_READ_TIMEOUT).await?;
-        let message = format!("nobody who holds the catalogue says which users there are: {reason}");
+        let message = format!("cannot load the user list from any catalogue node: {reason}");
         Err(Error::Unavailable { message })
     }
 
@@ -204,8 +203,7 @@ impl Inner {
         let mut sent = false;
         let asking = exchange(&link, LaneChoice::Bulk, encode, &mut sent);
         let answer = timeout_at(deadline, asking).await;
-        let answer =
-            answer.map_err(|_| format!("{} at {} has not answered", holder.place, holder.address))?;
+        let answer = answer.map_err(|_| format!("{} at {} did not respond", holder.place, holder.address))?;
         let frame = answer.inspect_err(|_| link.suspect())?;
         match refusal(&frame) {
             Some((_, message)) => Err(message),
@@ -242,7 +240,7 @@ pub(crate) async fn run_follower(inner: Arc<Inner>) {
             Err(error) => {
                 failures += 1;
                 let pause = pause(failures, random());
-                tracing::warn!(%error, pause_ms = pause.as_millis(), "the users of the cluster cannot be followed");
+                tracing::warn!(%error, pause_ms = pause.as_millis(), "cannot refresh the user list");
                 sleep(pause).await;
             }
         }

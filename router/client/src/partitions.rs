@@ -214,7 +214,7 @@ impl Client {
         }
         let replica = |(Target { place, zone, .. }, kind): Located| {
             let state = said.remove(&place).flatten();
-            let state = state.unwrap_or_else(|| Err("the client's runtime has ended".to_owned()));
+            let state = state.unwrap_or_else(|| Err("the client's runtime has shut down".to_owned()));
             ReplicaDescription { node: place.node, shard: place.shard, zone: zone.to_string(), kind, state }
         };
         let replicas = members.into_iter().map(replica).collect();
@@ -231,7 +231,7 @@ impl Client {
         generation: Generation,
         at: Place,
     ) -> Result<(ReplicaReport, Vec<Seat>), String> {
-        let target = self.inner().target(at).ok_or_else(|| format!("nobody has heard of {at}"))?;
+        let target = self.inner().target(at).ok_or_else(|| format!("the address of {at} is unknown"))?;
         self.replica_state(&target, &PartitionState { partition, generation }).await
     }
 
@@ -339,7 +339,7 @@ impl Client {
                 Err(refused) => reason = refused,
             }
         }
-        Err(format!("nobody who leads partition {} answers: {reason}", route.partition))
+        Err(format!("the leader of partition {} is unreachable: {reason}", route.partition))
     }
 
     /// What a replica says about itself. If it leads, it also names the members of its group.

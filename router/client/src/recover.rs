@@ -41,7 +41,7 @@ pub async fn accept_loss(config: ClientConfig, partition: PartitionId) -> Result
     }
     let shards =
         nodes.iter().flat_map(|node| (0..node.shards).map(move |shard| Target::of(node, ShardId(shard))));
-    let mut answer = Err(Error::invalid(format!("no copy of partition {partition} lacks anything")));
+    let mut answer = Err(Error::invalid(format!("no replica of partition {partition} has lost data")));
     for target in shards.flatten() {
         match ask(&dialer, &target, partition).await {
             Ok(None) => {}

@@ -35,7 +35,7 @@ impl Client {
                 Err(refused) => reason = refused,
             }
         }
-        let message = format!("no node says where metadata servers are: {reason}");
+        let message = format!("cannot get the metadata server list from any node: {reason}");
         Err(Error::Unavailable { message })
     }
 

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 /// What a seed looks like, for those whose seed does not.
 const FORM: &str =
-    "a seed is HOST:PORT of a node, or http://NAME:PASS@HOST:PORT of a router's admin endpoint";
+    "a seed must be HOST:PORT of a node, or http://NAME:PASSWORD@HOST:PORT of a router's admin endpoint";
 /// How much is shown of what a router says instead of an answer.
 const SHOWN_CHARACTERS_MAX: usize = 200;
 
@@ -39,7 +39,7 @@ pub(crate) async fn nodes(seed: &str) -> Result<Vec<String>, SeedFailure> {
         None => (None, rest),
     };
     let router = Router { address: address.trim_end_matches('/'), credentials };
-    let late = |_| Err(format!("no answer within {CONNECT_TIMEOUT:?}"));
+    let late = |_| Err(format!("no response within {CONNECT_TIMEOUT:?}"));
     let told = match scheme {
         "http" => timeout(CONNECT_TIMEOUT, router.ask()).await.unwrap_or_else(late),
         _ => Err(FORM.to_owned()),
@@ -74,7 +74,7 @@ impl Router<'_> {
 /// The seeds in an answer.
 fn read(answer: &[u8]) -> Result<Vec<String>, String> {
     if answer.len() > ROUTER_ANSWER_BYTES_MAX {
-        return Err(format!("its answer exceeds {ROUTER_ANSWER_BYTES_MAX} bytes; is this a router?"));
+        return Err(format!("its response exceeds {ROUTER_ANSWER_BYTES_MAX} bytes; is this a router?"));
     }
     let end = answer.windows(4).position(|window| window == b"\r\n\r\n");
     let (head, body) = answer.split_at(end.map_or(answer.len(), |end| end + 4));
@@ -83,12 +83,12 @@ fn read(answer: &[u8]) -> Result<Vec<String>, String> {
     match status {
         Some("200") => {}
         Some(status) if status.starts_with('3') => {
-            return Err(format!("it answers {status} and names another place, which is not asked"));
+            return Err(format!("it returned {status} with a redirect, which is not followed"));
         }
-        Some(status) => return Err(format!("it answers {status}: {}", shown(body))),
-        None => return Err("its answer is not HTTP; is this a router's admin endpoint?".to_owned()),
+        Some(status) => return Err(format!("it returned {status}: {}", shown(body))),
+        None => return Err("its response is not HTTP; is this a router's admin endpoint?".to_owned()),
     }
-    let silent = "it does not say where nodes are; is this the admin endpoint of a router of this version?";
+    let silent = "its response lists no nodes; is this the admin endpoint of a router of this version?";
     let Status { mut seeds } = serde_json::from_slice(body).map_err(|_| silent.to_owned())?;
     // Routers that send clients to one another would never end.
     seeds.retain(|seed| !seed.contains("://"));
@@ -143,10 +143,10 @@ mod tests {
     async fn what_is_no_answer_is_told_without_the_pass() {
         let long = format!("HTTP/1.0 200 OK\r\n\r\n{}", " ".repeat(ROUTER_ANSWER_BYTES_MAX));
         let cases = [
-            ("HTTP/1.1 302 Found\r\nLocation: http://other/\r\n\r\n", "names another place"),
+            ("HTTP/1.1 302 Found\r\nLocation: http://other/\r\n\r\n", "with a redirect"),
             ("HTTP/1.1 401 Unauthorized\r\n\r\ngive \u{1b}[31mthe name\nand more", "401: give [31mthe name"),
-            ("HTTP/1.1 200 OK\r\n\r\n{\"process\": \"node\"}", "does not say where nodes are"),
-            ("HTTP/1.1 200 OK\r\n\r\n{\"seeds\": [\"http://other:9100\"]}", "does not say where nodes are"),
+            ("HTTP/1.1 200 OK\r\n\r\n{\"process\": \"node\"}", "lists no nodes"),
+            ("HTTP/1.1 200 OK\r\n\r\n{\"seeds\": [\"http://other:9100\"]}", "lists no nodes"),
             ("SSH-2.0-server", "is not HTTP"),
             ("", "is not HTTP"),
             (long.as_str(), "exceeds 65536 bytes"),

@@ -42,7 +42,7 @@ impl Inner {
         let places = greeting.catalogue.iter();
         let holders: Vec<Target> = places.filter_map(|&place| Target::find(&greeting.nodes, place)).collect();
         if holders.is_empty() {
-            return Err("it knows no node that holds the catalogue".to_owned());
+            return Err("it knows no catalogue node".to_owned());
         }
         if let Some(own) = Target::find(&greeting.nodes, greeting.place) {
             self.links.adopt(&own, connection);

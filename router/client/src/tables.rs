@@ -340,7 +340,7 @@ pub(crate) fn table_row(item: &[u8]) -> Result<TableRow, Error> {
 fn table_name(key: &[u8]) -> Result<String, Error> {
     match decode_key(key) {
         Some((_, Some(KeyValue::S(name)))) => Ok(name),
-        _ => Err(Error::internal("a key of the catalogue is not that of a table")),
+        _ => Err(Error::internal("invalid table key in the catalogue")),
     }
 }
 

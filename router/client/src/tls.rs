@@ -72,7 +72,7 @@ pub(crate) fn reason(error: &ConnectionError) -> String {
             "the certificate of the node has expired, or a clock is wrong".to_owned()
         }
         ConnectionError::ConnectionClosed(close) if close.error_code == expired => {
-            "the node refuses the certificate used here: it has expired, or a clock is wrong".to_owned()
+            "the node rejected this client's certificate: it has expired, or a clock is wrong".to_owned()
         }
         _ => error.to_string(),
     }
@@ -101,7 +101,8 @@ mod tests {
         };
         let nodes = |code: TransportErrorCode| ConnectionError::TransportError(code.into());
         assert!(
-            reason(&own(alert(45))).starts_with("the node refuses the certificate used here: it has expired")
+            reason(&own(alert(45)))
+                .starts_with("the node rejected this client's certificate: it has expired")
         );
         assert!(reason(&nodes(alert(45))).starts_with("the certificate of the node has expired"));
         assert!(

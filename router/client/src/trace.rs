@@ -79,7 +79,7 @@ pub(crate) fn note_answer(trace: Option<&Trace>, answer: &Result<Frame, Failure>
 fn shortened(mut steps: Vec<TraceStep>) -> Vec<TraceStep> {
     if steps.len() > STEPS_MAX {
         let middle = STEPS_MAX / 2..steps.len() - STEPS_MAX / 2;
-        let what = format!("{} steps are left out here", middle.len());
+        let what = format!("{} steps omitted", middle.len());
         let left_out = TraceStep { after_ns: steps[middle.start].after_ns, what };
         drop(steps.splice(middle, [left_out]));
     }
@@ -210,7 +210,7 @@ mod tests {
         assert_eq!(shortened(most.clone()), most);
         let short = shortened(steps(200));
         let said: Vec<&str> = short.iter().map(|step| step.what.as_str()).collect();
-        assert_eq!((said[31], said[32], said[33]), ("31", "136 steps are left out here", "168"));
+        assert_eq!((said[31], said[32], said[33]), ("31", "136 steps omitted", "168"));
         assert_eq!((said[0], said.last(), said.len()), ("0", Some(&"199"), STEPS_MAX + 1));
         assert!(short.is_sorted_by_key(|step| step.after_ns));
     }

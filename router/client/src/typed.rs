@@ -194,7 +194,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), Error> {
     match name.len() {
         1..=ATTRIBUTE_NAME_BYTES_MAX => Ok(()),
         _ => {
-            Err(Error::invalid(format!("the name of an attribute has 1 to {ATTRIBUTE_NAME_BYTES_MAX} bytes")))
+            Err(Error::invalid(format!("an attribute name must have 1 to {ATTRIBUTE_NAME_BYTES_MAX} bytes")))
         }
     }
 }
@@ -306,7 +306,7 @@ pub(crate) fn check_query(schema: &KeySchema, Query { partition, sort, .. }: &Qu
         | SortCondition::GreaterOrEqual(value) => check(value),
         SortCondition::Between(first, last) => check(first).and_then(|()| check(last)),
         SortCondition::BeginsWith(KeyValue::N(_)) => {
-            Err(Error::invalid("numbers do not begin with one another"))
+            Err(Error::invalid("begins_with is not supported for numbers"))
         }
         SortCondition::BeginsWith(start) => {
             check_type(attribute, start)?;
@@ -402,7 +402,7 @@ mod tests {
         let cases = [
             ("v", text("small"), "accepted"),
             ("v", text(&"x".repeat(ITEM_BYTES_MAX)), "an item of 409601 bytes exceeds 409600 bytes"),
-            ("", text("a"), "the name of an attribute has 1 to 65535 bytes"),
+            ("", text("a"), "an attribute name must have 1 to 65535 bytes"),
             ("v", nested, "attribute v nests deeper than 31 levels"),
             ("v", AttributeValue::Ss(vec![]), "malformed attributes: a name, set or number out of order"),
         ];
@@ -444,7 +444,10 @@ mod tests {
     fn conditions_of_the_wrong_type_are_refused() {
         let s = |text: &str| KeyValue::S(text.to_owned());
         let starts = SortCondition::BeginsWith(KeyValue::N(Number::ZERO));
-        assert_eq!(reason(query_range(&schema(), &query(starts))), "numbers do not begin with one another");
+        assert_eq!(
+            reason(query_range(&schema(), &query(starts))),
+            "begins_with is not supported for numbers"
+        );
         for condition in [SortCondition::Equals(s("a")), SortCondition::BeginsWith(s("a"))] {
             let refused = reason(query_range(&schema(), &query(condition)));
             assert_eq!(refused, "key attribute sk is of type S, not N");

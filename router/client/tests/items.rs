@@ -90,7 +90,7 @@ async fn what_is_wrong_is_said_when_it_is_awaited() {
         berths.update(("Hull", 1)).set("tons", f64::NAN).set("ship", Set([0; 0])).await.map_err(said),
     ];
     let expected = [
-        "an item is a struct or a map, not a value of type S",
+        "an item must be a struct or a map, not a value of type S",
         "key attribute number is missing",
         "key attribute number is missing",
         "attribute number is part of the key, which an update cannot change",
@@ -221,7 +221,7 @@ async fn a_batch_names_the_writes_that_were_not_made() {
     assert_eq!((failure.done, failure.left.len()), (2, 2));
     assert_eq!(failure.left[0], (1, Error::TableNotFound { table: "nowhere".to_owned() }));
     assert!(matches!(failure.left[1], (2, Error::Invalid { .. })));
-    assert_eq!(failure.to_string(), "2 of 4 writes failed, the first at place 1: there is no table nowhere");
+    assert_eq!(failure.to_string(), "2 of 4 writes failed, the first at index 1: there is no table nowhere");
     assert_eq!(numbers(&berths.query("Hull").await.unwrap()), [1, 3]);
 }
 
@@ -237,7 +237,9 @@ async fn a_batch_gives_up_when_a_write_is_out_of_time() {
     assert_eq!((failure.done, failure.left.len()), (0, 500));
     let places = failure.left.iter().map(|(place, _)| *place);
     assert!(places.eq(0..500));
-    assert!(matches!(&failure.left[499].1, Error::Expired { message } if message.starts_with("not begun")));
+    assert!(
+        matches!(&failure.left[499].1, Error::Expired { message } if message.starts_with("not attempted"))
+    );
 }
 
 #[tokio::test]
@@ -249,7 +251,7 @@ async fn a_table_is_made_once_and_never_with_other_keys() {
     let other = CreateTable::with_keys("berths", ("port", KeyType::S), None);
     let refused = client.create_table_if_missing(other).await.unwrap_err().to_string();
     let expected =
-        "a table of this name exists: berths has the keys port (S) and number (N), not the key port (S)";
+        "the table already exists: berths has the keys port (S) and number (N), not the key port (S)";
     assert_eq!(refused, expected);
 }
 

@@ -62,11 +62,11 @@ pub struct Console {
 /// Why there is no data.
 #[derive(Debug, thiserror::Error)]
 enum Fault {
-    #[error("there is nothing here")]
+    #[error("not found")]
     Unknown,
     #[error("{0}")]
     Argument(&'static str),
-    #[error("no node of the cluster has answered yet; the console goes on asking")]
+    #[error("no node has responded yet; the console keeps retrying")]
     NotConnected,
     #[error("{0}")]
     Failed(String),
@@ -138,8 +138,11 @@ impl Site for Console {
             let how = "open the console by the address of this machine, or as localhost\n";
             plain(StatusCode::FORBIDDEN, "text/plain; charset=utf-8", how.into())
         } else if asked.method != Method::GET {
-            let mut refused =
-                plain(StatusCode::METHOD_NOT_ALLOWED, "text/plain; charset=utf-8", "only GET\n".into());
+            let mut refused = plain(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "text/plain; charset=utf-8",
+                "only GET is supported\n".into(),
+            );
             refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
             refused
         } else if let Some(page) = pages::find(asked.uri.path()) {
@@ -236,7 +239,7 @@ async fn tables(client: &Client, days: &Days) -> Result<Value, Error> {
 async fn availability(client: &Client, days: &Days, hours: u64) -> Result<Value, String> {
     days.last_hours(client, hours, now_s()).await.map_err(|error| match error {
         Error::TableNotFound { .. } => {
-            "nobody keeps how available this cluster is: run `evenkeel canary` beside each router".to_owned()
+            "availability is not being recorded: run `evenkeel canary` beside each router".to_owned()
         }
         other => other.to_string(),
     })

@@ -112,11 +112,11 @@ mod tests {
             "node 2, shard 0",
             false,
             &[
-                (0, "the request has arrived"),
+                (0, "request received"),
                 (50, "it goes to the log, at slot 7, and to the other members"),
-                (400, "node 2 has it on its disk"),
+                (400, "durable on node 2"),
                 (600, "most members have it: it is chosen and applied"),
-                (700, "the answer leaves, 90 bytes"),
+                (700, "response sent, 90 bytes"),
             ],
         );
         let whole = spent(&[router.clone(), node.clone()]);

@@ -60,7 +60,7 @@ pub fn verdict(state: &ClusterState, servers: &[MetadataReport]) -> Verdict {
     let down = away.iter().filter(|node| node.life == NodeLife::Down).take(NODES_NAMED_MAX);
     let start = |node: &&NodeState| {
         let address = &node.address;
-        format!("Start node {} again: {}:{}", address.id, address.host, address.port_base)
+        format!("Restart node {}: {}:{}", address.id, address.host, address.port_base)
     };
     let todo = down.map(start).chain(state.waiting.iter().cloned()).chain(faulty).collect();
     Verdict { urgency, says, todo }
@@ -70,28 +70,30 @@ fn worst(state: &ClusterState, away: &[&NodeState], faulty: &[String]) -> (Urgen
     let [none, one, two, _] = state.partitions;
     let stuck = state.without_quorum() as u64;
     if none > 0 {
-        let says = format!("{} cannot be read: no node that runs has a whole copy.", partitions(none));
+        let says = format!("{} cannot be read: no running node has an intact replica.", partitions(none));
         return (Urgency::Now, says);
     }
     if stuck > 0 {
         // Only some of those that lack copies are listed.
-        let says = format!("At least {} cannot be written: most members are away.", partitions(stuck));
+        let says = format!("At least {} cannot be written: no quorum.", partitions(stuck));
         return (Urgency::Now, says);
     }
     if let Some(says) = silence(state, away) {
         return (Urgency::Soon, says);
     }
     if one + two > 0 && !has_single_copies(state) {
-        let says =
-            format!("Copies of {} are missing; the cluster makes them by itself.", partitions(one + two));
+        let says = format!(
+            "Replicas of {} are missing; the cluster rebuilds them automatically.",
+            partitions(one + two)
+        );
         return (Urgency::Soon, says);
     }
     if let Some(fault) = faulty.first() {
         return (Urgency::Soon, format!("All nodes are up, but {fault}."));
     }
     let nodes = present(state).count();
-    let copies = if has_single_copies(state) { "one copy" } else { "three copies" };
-    (Urgency::Never, format!("All is well: {nodes} nodes are there, and each partition has {copies}."))
+    let copies = if has_single_copies(state) { "one replica" } else { "three replicas" };
+    (Urgency::Never, format!("All is well: {nodes} nodes are up, and each partition has {copies}."))
 }
 
 fn partitions(count: u64) -> String {
@@ -104,14 +106,14 @@ fn silence(state: &ClusterState, away: &[&NodeState]) -> Option<String> {
         away.iter().take(NODES_NAMED_MAX).map(|node| node.address.id.to_string()).collect();
     let says = match (&named[..], away.len()) {
         ([], _) => return None,
-        ([node], _) if away[0].life == NodeLife::Suspect => format!("Node {node} has just fallen silent."),
+        ([node], _) if away[0].life == NodeLife::Suspect => format!("Node {node} is missing heartbeats."),
         ([node], _) => format!("Node {node} is down."),
-        (_, count) if count > named.len() => format!("{count} nodes are away."),
-        (nodes, _) => format!("Nodes {} are away.", nodes.join(", ")),
+        (_, count) if count > named.len() => format!("{count} nodes are unreachable."),
+        (nodes, _) => format!("Nodes {} are unreachable.", nodes.join(", ")),
     };
     // Members on nodes that have just fallen silent are still counted as if they were there.
     let is_counted = away.len() == 1 || away.iter().all(|node| node.life == NodeLife::Down);
-    let goes_on = " Applications can go on: each partition has most of its members.";
+    let goes_on = " Requests are still served: every partition has a quorum.";
     Some(says + if is_counted && !has_single_copies(state) { goes_on } else { "" })
 }
 
@@ -127,7 +129,7 @@ fn fault(state: &ClusterState, MetadataReport { server, state: said }: &Metadata
     }
     let fault = match said {
         Ok(said) if said.is_whole => return None,
-        Ok(_) => "does not know all tables yet".to_owned(),
+        Ok(_) => "has not loaded all tables yet".to_owned(),
         Err(reason) => format!("does not answer ({reason})"),
     };
     Some(format!("metadata server {} {fault}", server.address))
@@ -169,11 +171,15 @@ mod tests {
         let well = state([Up; 3], [0, 0, 0, 7]);
         let cases = [
             (well.clone(), Urgency::Never, "All is well: 3 nodes"),
-            (ClusterState { copies_wanted: 1, ..state([Up; 3], [0, 7, 0, 0]) }, Urgency::Never, "one copy"),
-            (state([Up, Up, Suspect], [0, 0, 0, 7]), Urgency::Soon, "Node 3 has just fallen silent."),
-            (state([Up, Down, Up], [0, 0, 7, 0]), Urgency::Soon, "Node 2 is down. Applications can go on"),
-            (state([Up, Down, Suspect], [0, 0, 7, 0]), Urgency::Soon, "Nodes 2, 3 are away."),
-            (state([Up; 3], [0, 0, 2, 5]), Urgency::Soon, "Copies of 2 partitions are missing"),
+            (
+                ClusterState { copies_wanted: 1, ..state([Up; 3], [0, 7, 0, 0]) },
+                Urgency::Never,
+                "one replica",
+            ),
+            (state([Up, Up, Suspect], [0, 0, 0, 7]), Urgency::Soon, "Node 3 is missing heartbeats."),
+            (state([Up, Down, Up], [0, 0, 7, 0]), Urgency::Soon, "Node 2 is down. Requests are still served"),
+            (state([Up, Down, Suspect], [0, 0, 7, 0]), Urgency::Soon, "Nodes 2, 3 are unreachable."),
+            (state([Up; 3], [0, 0, 2, 5]), Urgency::Soon, "Replicas of 2 partitions are missing"),
             (state([Down, Down, Up], [3, 4, 0, 0]), Urgency::Now, "3 partitions cannot be read"),
             (
                 ClusterState { endangered: endangered(1, &[1, 2]), ..state([Down, Down, Up], [0, 7, 0, 0]) },
@@ -186,7 +192,7 @@ mod tests {
             assert!(found.urgency == urgency && found.says.contains(says), "{says}: {found:?}");
         }
         let helps = verdict(&state([Up, Down, Suspect], [0, 0, 7, 0]), &[]).todo;
-        assert_eq!(helps, ["Start node 2 again: db2:7101"], "the other one may have come back already");
+        assert_eq!(helps, ["Restart node 2: db2:7101"], "the other one may have come back already");
     }
 
     #[test]
@@ -206,7 +212,7 @@ mod tests {
             state: Err("no answer within 2s".to_owned()),
         };
         let down = state([NodeLife::Down, NodeLife::Up, NodeLife::Up], [0, 0, 7, 0]);
-        assert_eq!(verdict(&down, &[server(Some(1))]).todo, ["Start node 1 again: db1:7101"]);
+        assert_eq!(verdict(&down, &[server(Some(1))]).todo, ["Restart node 1: db1:7101"]);
         let well = verdict(&state([NodeLife::Up; 3], [0, 0, 0, 7]), &[server(None)]);
         let told = "metadata server m1:7100 does not answer (no answer within 2s)";
         assert_eq!((well.urgency, well.says), (Urgency::Soon, format!("All nodes are up, but {told}.")));

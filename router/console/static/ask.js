@@ -45,7 +45,7 @@ export function percent(share) {
 }
 
 /** What is said if the console itself is gone. */
-export const NO_CONSOLE = 'The console does not answer.';
+export const NO_CONSOLE = 'The console is unreachable.';
 
 /** How long an answer may take, in seconds. Of a large cluster some take their time. */
 const ANSWERED_WITHIN = 300;
@@ -56,7 +56,7 @@ export async function ask(path, within = ANSWERED_WITHIN) {
   const answer = await fetch(path, { signal: AbortSignal.timeout(within * 1000) }).catch(() => {
     throw new Error(NO_CONSOLE);
   });
-  const cut = answer.ok ? NO_CONSOLE : `The console answers with status ${answer.status}.`;
+  const cut = answer.ok ? NO_CONSOLE : `The console returned status ${answer.status}.`;
   const told = await answer.json().catch(() => ({ error: cut }));
   if (told.error) throw new Error(told.error);
   return told;

@@ -51,11 +51,11 @@ function figures(windows) {
   const repeated = requests > 0 ? `${((all(REPEATED) / requests) * 100).toFixed(2)} %` : '–';
   const [reads, writes] = WAYS.map((way) => meanShare(windows, way));
   return [
-    figure('Reads', percent(reads), reads < 0.999, 'Of the reads that were asked for, so many were answered'),
-    figure('Writes', percent(writes), writes < 0.999, 'Of the writes that were asked for, so many were made'),
-    figure('Lost', count(all(LOST)), all(LOST) > 0, 'Failed, and no SDK sends them again'),
-    figure('Throttled', count(all(THROTTLED)), false, 'Refused because throughput was used up'),
-    figure('Repeated', repeated, false, 'Sent again by an SDK'),
+    figure('Reads', percent(reads), reads < 0.999, 'Read success rate'),
+    figure('Writes', percent(writes), writes < 0.999, 'Write success rate'),
+    figure('Failed', count(all(LOST)), all(LOST) > 0, 'Failed after all SDK retries'),
+    figure('Throttled', count(all(THROTTLED)), false, 'Rejected for exceeding a throughput limit'),
+    figure('Retried', repeated, false, 'Retried by an SDK'),
   ];
 }
 
@@ -73,11 +73,11 @@ function lanes(windows) {
     return refused > 0 ? [[window.began, refused / (refused + sum(WAYS.map((way) => asked(window[way]))))]] : [];
   });
   return [
-    { name: 'Reads that failed', height: 34, ticks: FAILED_TICKS, bars: failed('reads') },
-    { name: 'Writes that failed', height: 34, ticks: FAILED_TICKS, bars: failed('writes') },
+    { name: 'Failed reads', height: 34, ticks: FAILED_TICKS, bars: failed('reads') },
+    { name: 'Failed writes', height: 34, ticks: FAILED_TICKS, bars: failed('writes') },
     ...(throttled.length > 0 ? [{ name: 'Throttled', height: 20, ticks: [[1, '100 %']], bars: throttled }] : []),
-    latencyLane('Reads took', windows.map((window) => [window.began, window.reads_us])),
-    latencyLane('Writes took', windows.map((window) => [window.began, window.writes_us])),
+    latencyLane('Read latency', windows.map((window) => [window.began, window.reads_us])),
+    latencyLane('Write latency', windows.map((window) => [window.began, window.writes_us])),
   ];
 }
 
@@ -135,7 +135,7 @@ function describe(window) {
   const told = WAYS.map((way) => {
     const [tally, within] = [window[way], window[`${way}_us`]];
     if (asked(tally) === 0) return `no ${way}`;
-    const lost = part(tally, LOST) > 0 ? `, ${count(part(tally, LOST))} lost` : '';
+    const lost = part(tally, LOST) > 0 ? `, ${count(part(tally, LOST))} failed` : '';
     const latency = within ? `, 99 % within ${within[1] === null ? 'more than 1.6 s' : took(within[1] * 1000)}` : '';
     return `${percent(part(tally, DONE) / asked(tally))} of ${several(asked(tally), way.slice(0, -1))}${lost}${latency}`;
   });

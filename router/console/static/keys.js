@@ -11,10 +11,10 @@ const KEYS_SHOWN = 5;
 /** Units a second at which colours end: what a partition may take of writes by default. */
 const UNITS_MAX = 20000;
 const REMEDIES = {
-  not_needed: 'It takes no more than it may.',
-  watched: 'It has taken much for a moment only, and is watched.',
-  split: 'It is to be split, as soon as that is possible and of use.',
-  one_key: 'One key takes most of it, and a key cannot be split: spread the load over several keys.',
+  not_needed: 'The load is within the partition limit.',
+  watched: 'The load has been high only briefly and is being monitored.',
+  split: 'The partition will be split as soon as that is possible and spreads the load.',
+  one_key: 'One key receives most of the load, and a key cannot be split: spread the load over several keys.',
   moves: 'The load moves through the keys in order, so a split would not help.',
 };
 const [panel, heat] = [byId('keys'), byId('heat')];
@@ -62,8 +62,8 @@ function showHeat(partitions) {
 export function drawKeys() {
   const colour = heatColours(heat);
   const step = (units) => make('span', { class: 'step', '--colour': colour(use(units)) }, count(units));
-  const refused = make('span', { class: 'step is-refused' }, 'some refused');
-  fill(byId('scale'), make('span', {}, 'Units a second'), [0, 10, 100, 1000, 10000].map(step), refused);
+  const refused = make('span', { class: 'step is-refused' }, 'throttled');
+  fill(byId('scale'), make('span', {}, 'Units per second'), [0, 10, 100, 1000, 10000].map(step), refused);
   drawSpace();
 }
 
@@ -78,9 +78,9 @@ function drawSpace() {
 function described({ partition, begins, unknown, reads, writes, refused, remedy, keys = [] }) {
   const copies = space.copies.get(partition) ?? [];
   const takes = unknown === undefined
-    ? [`${count(reads)} read and ${count(writes)} write units a second. `,
-      refused > 0 && make('b', {}, `${(refused * 100).toFixed(1)} % refused. `), REMEDIES[remedy]]
-    : `Nobody says what it takes: ${unknown}`;
+    ? [`${count(reads)} read and ${count(writes)} write units per second. `,
+      refused > 0 && make('b', {}, `${(refused * 100).toFixed(1)} % throttled. `), REMEDIES[remedy]]
+    : `No load data: ${unknown}`;
   const key = ({ key: text, part }) =>
     make('li', { '--part': part }, make('span', { class: 'key' }, text), make('span', {}, `${Math.round(part * 100)} %`));
   return [
@@ -88,13 +88,13 @@ function described({ partition, begins, unknown, reads, writes, refused, remedy,
     make('p', { class: 'quiet' }, `${place() + 1} of ${space.partitions.length}${begins ? `, from ${begins}` : ''}`),
     make('p', {}, takes),
     keys.length > 0 && [make('h4', {}, 'Hottest keys'), make('ol', { class: 'hot' }, keys.slice(0, KEYS_SHOWN).map(key))],
-    copies.length > 0 && [make('h4', {}, 'Copies'), make('ul', {}, copies.map(copyLine))],
+    copies.length > 0 && [make('h4', {}, 'Replicas'), make('ul', {}, copies.map(copyLine))],
   ];
 }
 
 function copyLine({ node, zone, away, leads, log_only: isLog, lag }) {
   const late = lag > 0 ? `${several(lag, 'write')} behind` : 'up to date';
-  const is = away ? make('b', {}, `away: ${away}`) : leads ? make('b', {}, 'leads') : isLog ? 'keeps the log only' : late;
+  const is = away ? make('b', {}, `unreachable: ${away}`) : leads ? make('b', {}, 'leader') : isLog ? 'log replica' : late;
   return make('li', {}, `Node ${node}, zone ${zone}: `, is);
 }
 

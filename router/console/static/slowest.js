@@ -16,7 +16,7 @@ function showSlowest(requests) {
     slow.set(id, request);
     request.bar.style.setProperty('--part', request.took / requests[0].took_ns);
   }
-  const nobody = 'Nobody has followed a request. Canaries do, and so does the header x-evenkeel-trace.';
+  const nobody = 'No traces yet. Run a canary, or send the x-evenkeel-trace header.';
   // Whoever reads the steps of one is not disturbed without need.
   if (!isSame || drawn.length === 0) {
     fill(byId('slowest').querySelector('.body'),

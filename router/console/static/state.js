@@ -11,7 +11,7 @@ const TOLD_WITHIN = 20;
 /** After so many seconds what was told last says nothing of now. */
 const OLD_AFTER = 10;
 const LIVES = {
-  joining: '○ joining', up: '● up', suspect: '? silent', down: '✕ down',
+  joining: '○ joining', up: '● up', suspect: '? suspect', down: '✕ down',
   draining: '◐ draining', drained: '◌ drained', gone: '✕ gone',
 };
 let toldAt = 0;
@@ -43,9 +43,9 @@ function showState(told) {
   const traffic = sum(told.nodes.map((node) => node.requests_per_second));
   fill(byId('facts'),
     fact('Partitions', copies(told.partitions)),
-    told.healing && fact('Healing', healing(told.healing)),
-    told.stand_ins > 0 && fact('Stand-ins', `log replicas stand in for lost copies of ${several(told.stand_ins, 'partition')}`),
-    fact('Traffic', `${several(traffic, 'request')} a second`));
+    told.healing && fact('Repair', healing(told.healing)),
+    told.stand_ins > 0 && fact('Log replicas', `substituting for lost replicas of ${several(told.stand_ins, 'partition')}`),
+    fact('Traffic', `${several(traffic, 'request')} per second`));
 }
 
 function fact(name, told) {
@@ -53,14 +53,14 @@ function fact(name, told) {
 }
 
 function copies({ none, one, two, three }) {
-  const numbers = [[three, 'three copies'], [two, 'two copies'], [one, 'one copy'], [none, 'no copy']];
+  const numbers = [[three, 'three replicas'], [two, 'two replicas'], [one, 'one replica'], [none, 'no replica']];
   return numbers.filter(([number]) => number > 0).map(([number, words]) => `${count(number)} with ${words}`).join(', ');
 }
 
 function healing({ left, total, left_ms: time }) {
   const soon = time === null ? '' : `, about ${span(time)} to go`;
-  const bar = make('progress', { max: total, value: total - left, 'aria-label': 'Copies made' });
-  return [bar, ` ${count(total - left)} of ${count(total)} copies made${soon}`];
+  const bar = make('progress', { max: total, value: total - left, 'aria-label': 'Replicas rebuilt' });
+  return [bar, ` ${count(total - left)} of ${count(total)} replicas rebuilt${soon}`];
 }
 
 function nodeTile(node, { copies_wanted: wanted, replace_after_ms: patience }) {
@@ -74,23 +74,23 @@ function nodeTile(node, { copies_wanted: wanted, replace_after_ms: patience }) {
   const room = make('span', { class: 'room', '--part': used / Math.max(1, used + free), title: `${size(used)} used` });
   return make('li', { class: `node is-${life}` },
     make('p', { class: 'life' }, make('b', {}, `Node ${node.node}`), make('span', {}, word)),
-    life === 'down' && node.copies > 0 && wanted > 1 && copied && more(`copied elsewhere ${copied}`),
-    more(`${several(node.copies, 'copy', 'copies')}, leads ${count(node.leads)}`),
+    life === 'down' && node.copies > 0 && wanted > 1 && copied && more(`rebuilt elsewhere ${copied}`),
+    more(`${several(node.copies, 'replica')}, leads ${count(node.leads)}`),
     more(room, `${size(free)} free`), more(`${node.host}:${node.port}`));
 }
 
 watch(() => '/data/cluster', 2, showState, (message) => {
   byId('state').classList.add('is-stale');
   if (message === NO_CONSOLE) {
-    say('now', NO_CONSOLE, ['Start `evenkeel console` again. Meanwhile nothing is known of the cluster']);
+    say('now', NO_CONSOLE, ['Restart `evenkeel console`. Until then the cluster status is unknown']);
   } else {
-    const start = 'Start the nodes that do not run. `evenkeel doctor` says what their machines lack';
-    say('now', 'The cluster does not answer.', [start, message]);
+    const start = 'Start the stopped nodes. `evenkeel doctor` checks their machines';
+    say('now', 'The cluster is unreachable.', [start, message]);
   }
 }, TOLD_WITHIN);
 // Nobody who looks at a phone at night is to read what was true in the evening.
 document.addEventListener('visibilitychange', () => {
-  if (!document.hidden && Date.now() - toldAt > OLD_AFTER * 1000) say('asking', 'Asking the cluster', []);
+  if (!document.hidden && Date.now() - toldAt > OLD_AFTER * 1000) say('asking', 'Loading cluster status', []);
 });
 
 // The page does without them.

@@ -36,7 +36,7 @@ function list() {
   const names = ['Table', 'Reads', 'Writes', 'Failed', 'Throttled', 'Units'];
   const head = make('tr', {}, names.map((name) => make('th', { scope: 'col' }, name)));
   const from = told.began_s > 0
-    ? `Requests from ${clock(told.began_s)} to ${clock(told.began_s + 300)}.` : 'Nobody has told how many requests there were.';
+    ? `Requests from ${clock(told.began_s)} to ${clock(told.began_s + 300)}.` : 'No request data yet.';
   const rest = found.length > LISTED_MAX ? ` ${count(found.length - LISTED_MAX)} more tables are not listed.` : '';
   fill(panel.querySelector('.body'),
     make('table', {}, make('thead', {}, head), make('tbody', {}, found.slice(0, LISTED_MAX).map(row))),

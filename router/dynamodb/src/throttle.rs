@@ -28,7 +28,7 @@ impl ApiError {
             true => ("Read", "read", read_units),
             false => ("Write", "write", write_units),
         };
-        let limit = limit.map(|limit| format!(": {limit} {unit} units a second")).unwrap_or_default();
+        let limit = limit.map(|limit| format!(": {limit} {unit} units per second")).unwrap_or_default();
         let of_index = is_hidden(&table.name);
         let scope = if of_index || exceeded == Exceeded::Index { "Index" } else { "Table" };
         let (what, message) = match (exceeded, table.throughput) {
@@ -100,7 +100,7 @@ mod tests {
             (
                 (Exceeded::Table, Operation::PutItem, &provisioned),
                 (exceeded, "ThrottlingReasons", "TableWriteProvisionedThroughputExceeded"),
-                ": 6 write units a second",
+                ": 6 write units per second",
             ),
             (
                 (Exceeded::KeyRange, Operation::Query, &provisioned),
@@ -110,7 +110,7 @@ mod tests {
             (
                 (Exceeded::Table, Operation::BatchGetItem, &on_demand),
                 ("ThrottlingException", "throttlingReasons", "TableReadMaxOnDemandThroughputExceeded"),
-                ": 7 read units a second. Consider increasing MaxReadRequestUnits",
+                ": 7 read units per second. Consider increasing MaxReadRequestUnits",
             ),
             (
                 (Exceeded::KeyRange, Operation::BatchWriteItem, &on_demand),

@@ -228,22 +228,18 @@ impl fmt::Display for Line<'_> {
 
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "key {:?}: no order of its {} operations explains all answers",
-            self.key, self.operations
-        )?;
+        writeln!(f, "key {:?}: its {} operations are not linearizable", self.key, self.operations)?;
         let hidden = self.prefix.len().saturating_sub(ORDER_SHOWN_MAX);
-        writeln!(f, "an order of the longest prefix that has one:")?;
+        writeln!(f, "the longest linearizable prefix:")?;
         if hidden > 0 {
             writeln!(f, "    … {hidden} before")?;
         }
         for Placed { operation, after } in &self.prefix[hidden..] {
             writeln!(f, "{} → {after}", Line(operation))?;
         }
-        writeln!(f, "no order has a place for:\n{}", Line(&self.culprit))?;
+        writeln!(f, "cannot be linearized:\n{}", Line(&self.culprit))?;
         let others = self.operations - self.core.len();
-        writeln!(f, "these contradict each other, whatever the {others} others did:")?;
+        writeln!(f, "these conflict, regardless of the {others} other operations:")?;
         for operation in &self.core {
             writeln!(f, "{}", Line(operation))?;
         }

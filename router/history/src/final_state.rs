@@ -31,7 +31,8 @@ impl fmt::Display for LostWrite {
         let found = self.found;
         write!(
             f,
-            "key {key:?}: operation {id} of client {client}, {request}, was acknowledged, and the end is {found}"
+            "key {key:?}: operation {id} of client {client}, {request}, was acknowledged, but the final \
+             state is {found}"
         )
     }
 }

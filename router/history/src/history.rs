@@ -65,19 +65,19 @@ pub struct History {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EventFault {
     /// The id is taken.
-    #[error("operation {id} began before")]
+    #[error("operation {id} was invoked twice")]
     BeganBefore {
         /// The operation.
         id: u64,
     },
     /// Nothing with this id has begun.
-    #[error("operation {id} ends and never began")]
+    #[error("operation {id} completed without an invocation")]
     NeverBegan {
         /// The operation.
         id: u64,
     },
     /// It has ended before.
-    #[error("operation {id} ended before")]
+    #[error("operation {id} completed twice")]
     EndedBefore {
         /// The operation.
         id: u64,

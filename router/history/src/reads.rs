@@ -30,7 +30,10 @@ impl fmt::Display for Unchosen {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Operation { id, client, key, request, .. } = &self.read;
         let seen = self.seen;
-        write!(f, "key {key:?}: operation {id} of client {client}, {request}, saw {seen}, which nobody wrote")
+        write!(
+            f,
+            "key {key:?}: operation {id} of client {client}, {request}, saw {seen}, which was never written"
+        )
     }
 }
 

@@ -127,8 +127,8 @@ fn circle_of(first: u64, from: &BTreeMap<u64, u64>, behind: &Behind<'_>) -> Circ
 impl fmt::Display for Way {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Way::MadeWhatIsRead => "made what the next one read",
-            Way::Replaced => "made what the next one replaced",
+            Way::MadeWhatIsRead => "wrote what the next one read",
+            Way::Replaced => "wrote what the next one replaced",
             Way::ReadBefore => "read what the next one replaced",
         })
     }
@@ -136,7 +136,7 @@ impl fmt::Display for Way {
 
 impl fmt::Display for Circle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "each of these comes before the next one, and the last one before the first:")?;
+        write!(f, "dependency cycle:")?;
         for Step { operation, way, key } in &self.steps {
             write!(f, " operation {operation} {way} under key {key:?};")?;
         }
@@ -170,8 +170,8 @@ mod tests {
         assert_eq!(operations(&half), [1, 2]);
         let text = circle(&half).unwrap().to_string();
         assert!(text.ends_with(
-            "operation 1 made what the next one read under key \"y\"; operation 2 read what the next one replaced \
-             under key \"x\";"
+            "operation 1 wrote what the next one read under key \"y\"; operation 2 read what the next one \
+             replaced under key \"x\";"
         ));
     }
 

@@ -54,10 +54,10 @@ fn every_malformed_line_is_an_error_with_its_number() {
         (&end("\"time\":14", "\"time\":14,\"more\":1"), "unknown field `more`"),
         (&end("\"returned\":null", "\"returned\":null,\"more\":1"), "unknown field `more`"),
         (&format!("{END} {END}"), "trailing characters"),
-        (&end("\"id\":7", "\"id\":8"), "operation 8 ends and never began"),
+        (&end("\"id\":7", "\"id\":8"), "operation 8 completed without an invocation"),
         (&end("\"client\":1", "\"client\":2"), "operation 7 of client 1 is answered to client 2"),
         (&end("\"time\":14", "\"time\":9"), "operation 7 began at 10 and ended earlier, at 9"),
-        (BEGIN, "operation 7 began before"),
+        (BEGIN, "operation 7 was invoked twice"),
         (&long, "longer than 65536 bytes"),
     ];
     for (line, expected) in cases {
@@ -66,7 +66,7 @@ fn every_malformed_line_is_an_error_with_its_number() {
         assert!(error.starts_with("line 2: ") && error.contains(expected), "{line}: {error}");
     }
     let twice = lines::read([BEGIN, "\n", END, "\n", END].concat().as_bytes()).unwrap_err().to_string();
-    assert_eq!(twice, "line 3: operation 7 ended before");
+    assert_eq!(twice, "line 3: operation 7 completed twice");
     let get =
         BEGIN.replace(r#"{"put_if":{"expected":"absent","value":5}}"#, r#"{"get":{"consistency":"strong"}}"#);
     let blind = lines::read([&get, "\n", END].concat().as_bytes()).unwrap_err().to_string();

@@ -192,7 +192,7 @@ fn an_explanation_shows_the_few_operations_that_contradict_each_other() {
     assert_eq!(core, [68, 70, 71], "the put that was seen, the put that was not, the read\n{text}");
     let after: Vec<Image> = explanation.prefix.iter().map(|placed| placed.after).collect();
     assert_eq!(after.last(), Some(&Image::Value(35)), "{text}");
-    for line in ["key \"k\"", "put 34", "put 35", "get: ok, 34", "whatever the 97 others did"] {
+    for line in ["key \"k\"", "put 34", "put 35", "get: ok, 34", "regardless of the 97 other operations"] {
         assert!(text.contains(line), "{line} is not in\n{text}");
     }
     assert!(text.lines().count() < 25, "{text}");

@@ -96,8 +96,8 @@ impl Access {
         let opened = open_secret(key, &known.user, &id, &known.sealed_secret);
         opened.map(drop).map_err(|error| {
             format!(
-                "authentication.key_file does not open the secret of user {} ({error}); it must be the file that \
-                 `evenkeel user` is given",
+                "authentication.key_file cannot decrypt the secret of user {} ({error}); it must be the key \
+                 file used by `evenkeel user`",
                 known.user
             )
         })

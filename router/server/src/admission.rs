@@ -110,7 +110,7 @@ impl Admission {
         let wanted = requests.free.clone().acquire_many_owned(bytes.min(REQUEST_BYTES_MIN) as u32);
         match timeout(self.patience, wanted).await {
             Ok(Ok(room)) => Ok(Some(Taken { room: Some(room), requests, since: Instant::now() })),
-            Ok(Err(_)) | Err(_) => Err(refused("More large requests are under way than can be carried out")),
+            Ok(Err(_)) | Err(_) => Err(refused("Too many large requests are in flight")),
         }
     }
 
@@ -122,7 +122,7 @@ impl Admission {
         }
         match self.answers.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX)) {
             Ok(room) => Answer { body: Bytes::from_owner(Kept { body: answer.body, _room: room }), ..answer },
-            Err(_) => refused("More large answers are under way than there is memory for").into(),
+            Err(_) => refused("Not enough memory for more large responses").into(),
         }
     }
 }

@@ -99,16 +99,14 @@ pub fn told(error: &Error) -> String {
         | Error::Expired { .. }
         | Error::Closed
         | Error::Seeds { .. }
-        | Error::Mismatch { .. } => {
-            "The cluster does not answer at the moment; nothing was done, try again later"
-        }
+        | Error::Mismatch { .. } => "The cluster is unavailable; nothing was done, try again later",
         Error::OutcomeUnknown { .. } => {
-            "No answer came from the cluster: the write may have been made or not"
+            "No response from the cluster: the write may or may not have been applied"
         }
         Error::Damaged { .. } => {
-            "The data is on a damaged part of a disk, and no other copy answers; nothing was done"
+            "The data is corrupt on disk and no other replica is reachable; nothing was done"
         }
-        Error::Forbidden { .. } | Error::Internal { .. } => "Internal fault",
+        Error::Forbidden { .. } | Error::Internal { .. } => "Internal error",
         // These speak of the request, or of when to try it again.
         Error::TableNotFound { .. }
         | Error::TableExists { .. }

@@ -135,7 +135,8 @@ impl Archive {
     /// # Errors
     /// A LimitExceededException if there is none.
     pub fn place_for_backup(&self) -> Result<OwnedSemaphorePermit, ApiError> {
-        let full = || limit(format!("This router makes {BACKUPS_MAX} backups at a time; try again later"));
+        let full =
+            || limit(format!("This router runs at most {BACKUPS_MAX} backups at a time; try again later"));
         self.shared.backups.clone().try_acquire_owned().map_err(|_| full())
     }
 
@@ -144,8 +145,11 @@ impl Archive {
     /// # Errors
     /// A LimitExceededException if there is none.
     pub fn place_for_job(&self) -> Result<OwnedSemaphorePermit, ApiError> {
-        let full =
-            || limit(format!("This router runs {JOBS_MAX} exports and imports at a time; try again later"));
+        let full = || {
+            limit(format!(
+                "This router runs at most {JOBS_MAX} exports and imports at a time; try again later"
+            ))
+        };
         self.shared.jobs.clone().try_acquire_owned().map_err(|_| full())
     }
 
@@ -155,7 +159,7 @@ impl Archive {
     /// This router has none, or there cannot be one of this name.
     pub fn bucket(&self, name: &str) -> Result<Store, ApiError> {
         let Some(section) = self.shared.section.bucket(name) else {
-            return Err(unavailable("the file of this router names no archive.buckets"));
+            return Err(unavailable("archive.buckets is not set in this router's configuration"));
         };
         open(&section).map_err(|error| ApiError::validation(format!("Bucket {name}: {error}")))
     }
@@ -219,7 +223,7 @@ pub fn unavailable(reason: &str) -> ApiError {
 
 /// The API's error for one of an object store.
 pub fn store_error(error: ObjectError) -> ApiError {
-    let text = "The store of the archive does not do its part at the moment; try again later";
+    let text = "The archive's object store is unavailable; try again later";
     ApiError::new(ErrorKind::ServiceUnavailable, format!("{text} ({error})")).because(error.to_string())
 }
 
@@ -245,6 +249,6 @@ mod tests {
         assert!(other.place_for_job().is_ok());
         let refused = archive.bucket("files").unwrap_err();
         assert_eq!(refused.kind, ErrorKind::ContinuousBackupsUnavailable);
-        assert!(refused.message.ends_with("names no archive.buckets"), "{refused}");
+        assert!(refused.message.ends_with("archive.buckets is not set"), "{refused}");
     }
 }

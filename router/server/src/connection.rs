@@ -178,7 +178,7 @@ pub async fn serve<A: Answerer>(
         // Load balancers try whether the port is open, and say nothing.
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
         Ok(Err(error)) => {
-            tracing::debug!(%error, "a client did not come to terms over TLS");
+            tracing::debug!(%error, "TLS handshake with a client failed");
             answerer.counts().ended(Ended::NoTls);
         }
         Err(_) => answerer.counts().ended(Ended::NoRequest),

@@ -36,7 +36,7 @@ fn is_compressed(headers: &HeaderMap) -> Result<bool, ApiError> {
             }
             if compressed || !GZIP.iter().any(is) {
                 let text = format!(
-                    "The Content-Encoding {} of the request is not supported; gzip is, and none",
+                    "The Content-Encoding {} of the request is not supported; use gzip or no encoding",
                     value.to_str().unwrap_or("?")
                 );
                 return Err(ApiError::new(ErrorKind::Serialization, text));
@@ -54,7 +54,7 @@ fn inflate(body: &[u8], bytes_max: usize) -> Result<Bytes, ApiError> {
         Ok(_) if plain.len() > bytes_max => Err(ApiError::too_large(bytes_max)),
         Ok(_) => Ok(plain.into()),
         Err(error) => {
-            let text = format!("The body is not gzip, as its Content-Encoding says: {error}");
+            let text = format!("Content-Encoding is gzip, but the body is not valid gzip: {error}");
             Err(ApiError::new(ErrorKind::Serialization, text))
         }
     }
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn encodings_are_known_by_their_names() {
-        let unsupported = Err("; gzip is, and none");
+        let unsupported = Err("; use gzip or no encoding");
         let cases: [(&[&str], Result<bool, &str>); 9] = [
             (&[], Ok(false)),
             (&["identity"], Ok(false)),
@@ -112,7 +112,10 @@ mod tests {
         damaged[last] ^= 1;
         for wrong in [&plain[..], &whole[..last], &damaged[..], b""] {
             let error = inflate(wrong, 1000).unwrap_err();
-            assert!(error.message.starts_with("The body is not gzip"), "{error}");
+            assert!(
+                error.message.starts_with("Content-Encoding is gzip, but the body is not valid gzip"),
+                "{error}"
+            );
         }
     }
 }

@@ -23,7 +23,7 @@ pub struct FollowedRequest {
 impl FollowedRequest {
     /// Its sender may use the API. What is noted of other requests is not kept: their senders could push out the rest.
     pub fn pass(&self) {
-        self.trace.note("it may pass");
+        self.trace.note("authenticated");
         self.may_pass.set(true);
     }
 
@@ -89,7 +89,7 @@ impl Follower {
         let (client, name) = (client.clone(), self.name.clone());
         tokio::task::spawn_local(async move {
             if let Err(error) = client.keep_trace(&trace, &name).await {
-                tracing::debug!(%error, "nobody keeps what was noted of a request");
+                tracing::debug!(%error, "cannot store a request trace");
             }
         });
     }

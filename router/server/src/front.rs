@@ -170,7 +170,7 @@ impl Front {
         followed.into_iter().for_each(FollowedRequest::pass);
         let body = &decoded(&parts.headers, body).await?;
         let _room = self.admission.request(body.len()).await?;
-        followed.into_iter().for_each(|followed| followed.trace.note("there is room for it"));
+        followed.into_iter().for_each(|followed| followed.trace.note("admitted"));
         let region = claimed_region(parts).unwrap_or(Cow::Borrowed(&self.region));
         let call = Call {
             operation,

@@ -121,7 +121,7 @@ impl Https {
         if first != [HANDSHAKE] {
             stream.write_all(SPEAKS_TLS).await?;
             stream.shutdown().await?;
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the client speaks no TLS"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the client did not use TLS"));
         }
         let config = self.0.load().config.clone();
         TlsAcceptor::from(config).accept(stream).await

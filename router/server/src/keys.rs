@@ -11,74 +11,78 @@ pub const KEYS: &[Section] = &[
     Section {
         name: "http.tls",
         is_list: false,
-        text: "What the API proves itself with to applications: PEM files, relative to this file. Without this section it \
-               speaks plain HTTP, and with it only HTTPS.",
+        text: "The API's server certificate: PEM files, relative to this file. With this section the router \
+             serves only HTTPS; without it, plain HTTP.",
         keys: HTTP_TLS,
     },
     Section {
         name: "admission",
         is_list: false,
-        text: "The throughput of tables that their owners have provisioned, or allow at most.",
+        text: "Enforcement of tables' provisioned and maximum on-demand throughput.",
         keys: ADMISSION,
     },
     Section {
         name: "admin",
         is_list: false,
-        text: "Metrics and health of the router over HTTP.",
+        text: "The router's HTTP endpoint for metrics and health.",
         keys: ADMIN,
     },
     Section { name: "cluster", is_list: false, text: "The cluster behind the router.", keys: CLUSTER },
     Section {
         name: "archive",
         is_list: false,
-        text: "The archive that the nodes keep; write the same as into their files. Without this section the router makes and \
-               restores no backups.",
+        text: "The nodes' archive; use the same values as on the nodes. Required for backups and restores.",
         keys: ARCHIVE,
     },
-    Section { name: "authentication", is_list: false, text: "Who may use the API.", keys: AUTHENTICATION },
+    Section {
+        name: "authentication",
+        is_list: false,
+        text: "Authentication of API requests.",
+        keys: AUTHENTICATION,
+    },
     Section {
         name: "tls",
         is_list: false,
-        text: "The router's identity towards the nodes: PEM files, relative to this file.",
+        text: "The router's client certificate for connecting to nodes: PEM files, relative to this file.",
         keys: TLS,
     },
 ];
 
 const HTTP: &[Key] = &[
-    Key::required(
-        "listen",
+    Key::required("listen", Takes::Text, "HOST:PORT to listen on. Port 0 picks a free port."),
+    Key::usually(
+        "region",
         Takes::Text,
-        "Where it listens: address or name of this machine, and port. Port 0 is any free one.",
+        "\"us-east-1\"",
+        "Region used in ARNs when a request specifies none.",
     ),
-    Key::usually("region", Takes::Text, "\"us-east-1\"", "Region in ARNs, where a request names none."),
-    Key::optional("workers", Takes::Number, "2", "Threads. Without it there is one for each processor, at most 4."),
+    Key::optional("workers", Takes::Number, "2", "Worker threads. Defaults to one per CPU, at most 4."),
     Key::usually(
         "connections_max",
         Takes::Number,
         "8192",
-        "Most connections of applications that may be open. Further ones are turned away.",
+        "Maximum open client connections. Further connections are refused.",
     )
     .live(),
     Key::usually(
         "answer_bytes_max",
         Takes::Number,
         "134217728",
-        "Memory for large answers that applications have not read yet. Reads beyond it are refused with status 503.",
+        "Memory limit for large responses that clients have not read yet. Beyond it, reads fail with status 503.",
     ),
     Key::usually(
         "accept_without_effect",
         Takes::Switch,
         "false",
-        "Whether settings of tables are accepted that would protect data, and have no effect here: SSESpecification and \
-         ResourcePolicy.",
+        "Accept and ignore the unimplemented security settings SSESpecification and ResourcePolicy.",
     )
     .live(),
     Key::usually(
         "trace_every",
         Takes::Number,
         "0",
-        "Of so many requests one is followed, for `evenkeel trace`. With 0 only those are that ask for it by the header \
-         x-evenkeel-trace.",
+        "Trace one in this many requests, for `evenkeel trace`. With 0, only requests with the \
+         x-evenkeel-trace header are traced.",
     ),
 ];
 
@@ -86,38 +90,38 @@ const HTTP_TLS: &[Key] = &[
     Key::required(
         "certificate",
         Takes::Text,
-        "Certificate for the names by which applications call the router, followed by those that lead to an authority \
-         that applications trust.",
+        "Certificate for the router's host names, followed by any intermediate CA certificates.",
     ),
-    Key::required("key", Takes::Text, "Its private key."),
+    Key::required("key", Takes::Text, "The certificate's private key."),
 ];
 
 const ADMISSION: &[Key] = &[Key::usually(
     "throttle",
     Takes::Switch,
     "true",
-    "Whether requests beyond it are throttled. With false their capacity units are only counted.",
+    "Throttle requests that exceed a table's throughput. Usage is metered either way.",
 )
 .live()];
 
 const CLUSTER: &[Key] = &[
-    Key::required("id", Takes::Text, "32 hexadecimal digits, as in the files of the nodes."),
+    Key::required("id", Takes::Text, "Cluster id: 32 hexadecimal digits, as on the nodes."),
     Key::required(
         "seeds",
         Takes::Texts,
-        "`host:port` of any shards of nodes. One that answers is enough, so name a shard of several nodes.",
+        "`host:port` of seed nodes (any shard). One reachable seed is enough; list several.",
     ),
     Key::optional(
         "zone",
         Takes::Text,
         "\"a\"",
-        "Where the router is. Eventually consistent reads go to copies in this zone. Without it leaders answer them too.",
+        "The router's availability zone. Eventually consistent reads go to replicas in this zone, or to \
+         leaders if it is not set.",
     ),
     Key::usually(
         "cached_routes",
         Takes::Number,
         "100000",
-        "Most partitions whose places a worker remembers. With 0 every request first asks where its partition is.",
+        "Route cache size per worker, in partitions. With 0, every request waits for a metadata lookup.",
     )
     .live(),
 ];
@@ -130,8 +134,8 @@ const ARCHIVE: &[Key] = &[
         "buckets",
         Takes::Text,
         "\"s3://{bucket}\"",
-        "Where the buckets of exports and imports are, with `{bucket}` for the name of each. The options above count there \
-         too. Without it there are no exports and imports.",
+        "URL template for export and import buckets, with `{bucket}` for the bucket name. The options above \
+         apply. Required for exports and imports.",
     ),
 ];
 
@@ -140,16 +144,17 @@ const AUTHENTICATION: &[Key] = &[
         "mode",
         Takes::Text,
         "\"enforce\"",
-        "Whether requests must be signed with an access key of the cluster: \"enforce\"; \"warn\" verifies signatures \
-         and counts them, but answers every request; \"off\" ignores them, and takes a restart to set or leave.",
+        "\"enforce\" requires requests to be signed with one of the cluster's access keys. \"warn\" \
+         verifies and counts signatures but serves every request. \"off\" ignores them; switching to or \
+         from it requires a restart.",
     )
     .live(),
     Key::optional(
         "key_file",
         Takes::Text,
         "\"users.key\"",
-        "The file that opens the secrets of users, relative to this file; `evenkeel user key` makes it. It may be \
-         missing only if the mode is \"off\".",
+        "Key file that decrypts users' secrets, relative to this file; create it with `evenkeel user key`. \
+         Required unless the mode is \"off\".",
     ),
 ];
 

@@ -7,163 +7,144 @@ use evenkeel_process::Metric;
 /// Answers by operation and class.
 pub const REQUESTS: Metric = Metric::counter(
     "evenkeel_router_requests_total",
-    "Answers to requests, by operation and class of their HTTP status: 2xx, 4xx or 5xx.",
+    "Responses, by operation and HTTP status class: 2xx, 4xx or 5xx.",
 );
 /// Answers to requests for no known operation.
-pub const REQUESTS_UNKNOWN: Metric = Metric::counter(
-    "evenkeel_router_requests_unknown_total",
-    "Answers to requests that name no operation of DynamoDB.",
-);
+pub const REQUESTS_UNKNOWN: Metric =
+    Metric::counter("evenkeel_router_requests_unknown_total", "Requests for an unknown DynamoDB operation.");
 /// The buckets of latencies.
 pub const LATENCY_BUCKET: Metric = Metric::counter(
     "evenkeel_router_request_microseconds_bucket",
-    "Answers that took at most `le` microseconds, from the end of the request's head to the answer: a histogram.",
+    "Histogram of latency in microseconds, from the end of the request headers to the response.",
 );
 /// Their sum.
-pub const LATENCY_SUM: Metric = Metric::counter(
-    "evenkeel_router_request_microseconds_sum",
-    "Microseconds that all answers took together.",
-);
+pub const LATENCY_SUM: Metric =
+    Metric::counter("evenkeel_router_request_microseconds_sum", "Sum of request latencies in microseconds.");
 /// Their count.
 pub const LATENCY_COUNT: Metric =
-    Metric::counter("evenkeel_router_request_microseconds_count", "Answers whose time was taken.");
+    Metric::counter("evenkeel_router_request_microseconds_count", "Requests in the latency histogram.");
 /// Bytes of requests.
 pub const RECEIVED: Metric =
-    Metric::counter("evenkeel_router_received_bytes_total", "Bytes of the bodies of requests.");
+    Metric::counter("evenkeel_router_received_bytes_total", "Request body bytes received.");
 /// Bytes of answers.
-pub const SENT: Metric =
-    Metric::counter("evenkeel_router_sent_bytes_total", "Bytes of the bodies of answers.");
+pub const SENT: Metric = Metric::counter("evenkeel_router_sent_bytes_total", "Response body bytes sent.");
 /// Checked signatures.
 pub const SIGNATURES: Metric = Metric::counter(
     "evenkeel_router_signatures_total",
-    "Signatures of requests by verdict: verified, missing, wrong, or unchecked because the catalogue could not be asked. \
-     Forbidden ones are verified, but their users lack a right.",
+    "Request signatures, by verdict: verified, missing, wrong, unchecked (catalogue unavailable) or \
+     forbidden (valid, but the user lacks permission).",
 );
 /// Open connections.
-pub const CONNECTIONS: Metric = Metric::gauge("evenkeel_router_connections", "Open connections of clients.");
+pub const CONNECTIONS: Metric = Metric::gauge("evenkeel_router_connections", "Open client connections.");
 /// Ended connections.
 pub const CONNECTIONS_ENDED: Metric = Metric::counter(
     "evenkeel_router_connections_ended_total",
-    "Connections that the router has ended, by reason: too_many (beyond http.connections_max), no_request, unread (the \
-     client did not read its answer), or no_tls (no handshake came about).",
+    "Connections closed by the router, by reason: too_many (over http.connections_max), no_request, unread \
+     (the client did not read the response) or no_tls (handshake failed).",
 );
 
 /// Capacity units used, of reads and of writes.
 pub const CONSUMED: [Metric; 2] = [
     Metric::counter(
         "evenkeel_router_consumed_read_capacity_units_total",
-        "Read capacity units that requests have used; ConsumedReadCapacityUnits in CloudWatch.",
+        "Read capacity units consumed; ConsumedReadCapacityUnits in CloudWatch.",
     ),
     Metric::counter(
         "evenkeel_router_consumed_write_capacity_units_total",
-        "Write capacity units that requests have used; ConsumedWriteCapacityUnits in CloudWatch.",
+        "Write capacity units consumed; ConsumedWriteCapacityUnits in CloudWatch.",
     ),
 ];
 /// Provisioned throughput, of reads and of writes.
 pub const PROVISIONED: [Metric; 2] = [
     Metric::gauge(
         "evenkeel_router_provisioned_read_capacity_units",
-        "Read capacity units a second that are provisioned, 0 on demand; ProvisionedReadCapacityUnits in CloudWatch.",
+        "Provisioned read capacity units per second, 0 for on-demand; ProvisionedReadCapacityUnits in \
+         CloudWatch.",
     ),
     Metric::gauge(
         "evenkeel_router_provisioned_write_capacity_units",
-        "Write capacity units a second that are provisioned, 0 on demand; ProvisionedWriteCapacityUnits in CloudWatch.",
+        "Provisioned write capacity units per second, 0 for on-demand; ProvisionedWriteCapacityUnits in \
+         CloudWatch.",
     ),
 ];
 /// Items for which nothing was left, of reads and of writes.
 pub const THROTTLE_EVENTS: [Metric; 2] = [
     Metric::counter(
         "evenkeel_router_read_throttle_events_total",
-        "Reads of items that were refused because the throughput was used up; ReadThrottleEvents in CloudWatch.",
+        "Item reads throttled; ReadThrottleEvents in CloudWatch.",
     ),
     Metric::counter(
         "evenkeel_router_write_throttle_events_total",
-        "Writes of items that were refused because the throughput was used up; WriteThrottleEvents in CloudWatch.",
+        "Item writes throttled; WriteThrottleEvents in CloudWatch.",
     ),
 ];
 /// Requests that were refused for this.
 pub const THROTTLED_REQUESTS: Metric = Metric::counter(
     "evenkeel_router_throttled_requests_total",
-    "Requests answered with a throttle, batches only if all of their items were throttled; ThrottledRequests in \
-     CloudWatch.",
+    "Requests throttled, counting a batch only if all its items were; ThrottledRequests in CloudWatch.",
 );
 /// What became of the requests for items of a table.
 pub const TABLE_REQUESTS: Metric = Metric::counter(
     "evenkeel_router_table_requests_total",
-    "Requests for items of a table, by way (read or write) and outcome (done or failed); what users did wrong and throttles \
-     are left out. The table is (unknown) if the cluster could not say which one it is.",
+    "Item requests per table, by the labels way (read or write) and outcome (done or failed), excluding \
+     client errors and throttles. The table is (unknown) if its lookup failed.",
 );
 /// Attempts after the first one.
 pub const REPEATED: Metric = Metric::counter(
     "evenkeel_router_requests_repeated_total",
-    "Requests for items that an SDK sent again, as it says in amz-sdk-request.",
+    "Item requests that were SDK retries, according to amz-sdk-request.",
 );
 /// Failures that no SDK makes good.
 pub const LOST: Metric = Metric::counter(
     "evenkeel_router_requests_lost_total",
-    "Requests for items of applications that failed and that no SDK sends again: what they notice.",
+    "Item requests that failed on the SDK's last attempt: the errors that applications see.",
 );
 /// The counters of the client by which a worker speaks to the cluster, in the order of
 /// `evenkeel_client::ClientStatistics`.
 pub const CLIENT: [Metric; 17] = [
-    Metric::counter(
-        "evenkeel_router_client_requests_total",
-        "Requests to nodes, each counted once however often it was tried.",
-    ),
-    Metric::counter("evenkeel_router_client_retries_total", "Further attempts at requests to nodes."),
-    Metric::counter("evenkeel_router_client_connections_total", "Connections made to nodes."),
+    Metric::counter("evenkeel_router_client_requests_total", "Requests to nodes, excluding retries."),
+    Metric::counter("evenkeel_router_client_retries_total", "Retries of requests to nodes."),
+    Metric::counter("evenkeel_router_client_connections_total", "Connections opened to nodes."),
     Metric::counter("evenkeel_router_client_connections_lost_total", "Connections to nodes that were lost."),
     Metric::counter(
         "evenkeel_router_client_connections_failed_total",
-        "Connections to nodes that could not be made.",
+        "Failed connection attempts to nodes.",
     ),
     Metric::counter(
         "evenkeel_router_client_malformed_frames_total",
-        "Malformed messages from nodes; each ends its connection.",
+        "Malformed messages from nodes; each closes its connection.",
     ),
     Metric::counter(
         "evenkeel_router_client_late_answers_total",
-        "Answers of nodes that came when nobody waited for them any more.",
+        "Node responses that arrived after their request timed out or was cancelled.",
     ),
-    Metric::counter(
-        "evenkeel_router_client_catalogue_reads_total",
-        "Times that the router has read rows of the catalogue.",
-    ),
-    Metric::counter(
-        "evenkeel_router_client_lookups_total",
-        "Look-ups of tables and partitions, one for each request for items.",
-    ),
+    Metric::counter("evenkeel_router_client_catalogue_reads_total", "Catalogue reads by the router."),
+    Metric::counter("evenkeel_router_client_lookups_total", "Metadata lookups, one per item request."),
     Metric::counter(
         "evenkeel_router_client_lookup_misses_total",
-        "Requests that had to wait for their look-up.",
+        "Route cache misses: requests that waited for their lookup.",
     ),
     Metric::counter(
         "evenkeel_router_client_routes_mended_total",
-        "Requests that reached the wrong node and were told the right one.",
+        "Requests that reached the wrong node and were redirected.",
     ),
     Metric::counter(
         "evenkeel_router_client_errors_overloaded_total",
         "Requests that failed because the cluster was too busy or full.",
     ),
-    Metric::counter(
-        "evenkeel_router_client_errors_expired_total",
-        "Requests that failed because their time was up.",
-    ),
-    Metric::counter(
-        "evenkeel_router_client_errors_outcome_unknown_total",
-        "Writes of which nobody can tell whether they were made.",
-    ),
+    Metric::counter("evenkeel_router_client_errors_expired_total", "Requests that timed out."),
+    Metric::counter("evenkeel_router_client_errors_outcome_unknown_total", "Writes with an unknown outcome."),
     Metric::counter(
         "evenkeel_router_client_errors_unavailable_total",
-        "Requests that failed because no node could be reached that can answer.",
+        "Requests that failed because no suitable node was reachable.",
     ),
     Metric::counter(
         "evenkeel_router_client_errors_refused_total",
-        "Requests that nodes refused because of what they asked for.",
+        "Requests that nodes rejected as client errors.",
     ),
     Metric::counter(
         "evenkeel_router_client_errors_internal_total",
-        "Requests that failed by a fault of Evenkeel, or by damaged data.",
+        "Requests that failed with an internal error or corrupt data.",
     ),
 ];
 

@@ -240,7 +240,7 @@ impl RouterHandle {
     /// # Errors
     /// Why one of them never will.
     fn await_workers(&mut self, reports: &mpsc::Receiver<Result<Client, String>>) -> Result<(), String> {
-        let ended = |_| Err("a worker ended before it was ready".to_owned());
+        let ended = |_| Err("a worker exited before it was ready".to_owned());
         for _ in 0..self.config.http.workers {
             self.clients.push(reports.recv().unwrap_or_else(ended)?);
         }

@@ -28,7 +28,7 @@ pub async fn look(readiness: &Readiness, client: &Client, access: &Access, https
     if let Err(reason) = &state
         && before != state
     {
-        tracing::warn!(%reason, "the router cannot work");
+        tracing::warn!(%reason, "the router is not ready");
     }
     readiness.set(state);
 }
@@ -36,9 +36,9 @@ pub async fn look(readiness: &Readiness, client: &Client, access: &Access, https
 async fn ask(client: &Client, access: &Access) -> Result<(), String> {
     match tokio::time::timeout(PROBE_PATIENCE, client.list_tables(None, 1)).await {
         Ok(Ok(_)) => access.check_key(client),
-        Ok(Err(error)) => Err(format!("the cluster cannot be asked: {error}")),
+        Ok(Err(error)) => Err(format!("cannot query the cluster: {error}")),
         Err(_) => Err(format!(
-            "the cluster has not answered for {} seconds; a majority of the nodes that hold the catalogue must run",
+            "the cluster has not responded for {} seconds; a majority of the catalogue nodes must be running",
             PROBE_PATIENCE.as_secs()
         )),
     }
@@ -47,5 +47,5 @@ async fn ask(client: &Client, access: &Access) -> Result<(), String> {
 /// Applications do not connect to a router whose certificate is out of date.
 fn check(https: Option<&Https>) -> Result<(), String> {
     let checked = https.map_or(Ok(()), |https| https.check_time(now_s()));
-    checked.map_err(|error| format!("applications refuse the certificate of the API: {error}"))
+    checked.map_err(|error| format!("clients will reject the API certificate: {error}"))
 }

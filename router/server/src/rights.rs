@@ -85,18 +85,18 @@ fn lacking(
     request: &impl Named,
 ) -> Option<&'static str> {
     if !rights.allow_any(table) {
-        return Some("any right to this table");
+        return Some("any permission on this table");
     }
     let allow = |right| rights.allow(right, table);
     match needed {
         Some(right) if !allow(right) => Some(match right {
-            Right::Read => "the right to read",
-            Right::Write => "the right to write",
-            Right::Manage => "the right to manage",
+            Right::Read => "read permission",
+            Right::Write => "write permission",
+            Right::Manage => "manage permission",
         }),
         // Otherwise whoever may write could read any item, by changing nothing about it.
         _ if request.shows_written() && !allow(Right::Read) => {
-            Some("the right to read what the answer returns")
+            Some("read permission for the returned values")
         }
         _ => None,
     }
@@ -169,8 +169,9 @@ mod tests {
         }
         assert_eq!(
             denied("write", Operation::GetItem, &request).unwrap(),
-            "User: arn:aws:iam::000000000000:user/ann is not authorized to perform: dynamodb:GetItem on resource: \
-             arn:aws:dynamodb:eu-west-1:000000000000:table/orders because the user lacks the right to read"
+            "User: arn:aws:iam::000000000000:user/ann is not authorized to perform: dynamodb:GetItem on \
+             resource: arn:aws:dynamodb:eu-west-1:000000000000:table/orders because the user lacks read \
+             permission"
         );
     }
 
@@ -183,7 +184,7 @@ mod tests {
         let (silent, telling) = (delete(""), delete(r#","ReturnValues":"ALL_OLD""#));
         assert_eq!(denied("write", Operation::DeleteItem, &silent), None);
         assert!(
-            denied("write", Operation::DeleteItem, &telling).unwrap().ends_with("what the answer returns")
+            denied("write", Operation::DeleteItem, &telling).unwrap().ends_with("for the returned values")
         );
         assert_eq!(denied("read write", Operation::DeleteItem, &telling), None);
     }
@@ -195,8 +196,8 @@ mod tests {
         let request = RestoreTableToPointInTime::parse(body).unwrap();
         let denied = |words| denied(words, Operation::RestoreTableToPointInTime, &request);
         assert_eq!(denied("read:orders manage:again"), None);
-        assert!(denied("manage").unwrap().ends_with("table/orders because the user lacks the right to read"));
-        assert!(denied("read").unwrap().ends_with("table/again because the user lacks the right to manage"));
+        assert!(denied("manage").unwrap().ends_with("table/orders because the user lacks read permission"));
+        assert!(denied("read").unwrap().ends_with("table/again because the user lacks manage permission"));
     }
 
     #[test]

@@ -71,7 +71,7 @@ impl Patient {
         }
         let patience = self.unread_timeout;
         let over = self.poll_out_of_patience(context, patience);
-        over.map(|()| Err(io::Error::new(io::ErrorKind::TimedOut, "the peer does not read its answer")))
+        over.map(|()| Err(io::Error::new(io::ErrorKind::TimedOut, "the client is not reading the response")))
     }
 }
 

@@ -95,7 +95,9 @@ impl Throughput {
                 Ok(shares) => {
                     self.purse.borrow_mut().receive(&shares, self.microseconds(Instant::now()));
                 }
-                Err(error) => tracing::debug!(%error, "no shares of throughput came; the last ones go on"),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot refresh throughput quotas; keeping the previous ones")
+                }
             }
         }
     }

@@ -48,7 +48,7 @@ pub enum LineError {
     #[error(transparent)]
     Value(#[from] ValueError),
     /// Ion of something else.
-    #[error("the line has neither Item nor Record, one of which stands around each item in Ion")]
+    #[error("the line has neither Item nor Record; one of them must wrap each Ion item")]
     NotExported,
     /// A value that cannot be stored.
     #[error("attribute {name:?}: {reason}")]
@@ -65,7 +65,7 @@ pub enum LineError {
         name: String,
     },
     /// A key attribute has another type than the table wants.
-    #[error("key attribute {name:?} has type {found}, the table wants {wanted}")]
+    #[error("key attribute {name:?} has type {found}, but the table requires {wanted}")]
     KeyType {
         /// Its name.
         name: String,
@@ -75,7 +75,7 @@ pub enum LineError {
         wanted: &'static str,
     },
     /// A key attribute is outside the limits.
-    #[error("key attribute {name:?} has {bytes} bytes, allowed are 1 to {bytes_max}")]
+    #[error("key attribute {name:?} has {bytes} bytes; it must have 1 to {bytes_max}")]
     KeySize {
         /// Its name.
         name: String,
@@ -85,7 +85,7 @@ pub enum LineError {
         bytes_max: usize,
     },
     /// A cell that is not empty has no column.
-    #[error("cell {cell} stands under no name; name its column in the header, or remove it")]
+    #[error("cell {cell} has no column name; name its column in the header, or remove it")]
     NoColumn {
         /// Its place in the row, from 1.
         cell: usize,
@@ -99,7 +99,7 @@ pub enum LineError {
         columns: usize,
     },
     /// The item is over the limit.
-    #[error("the item has {bytes} bytes, allowed are {max}", max = limits::ITEM_BYTES_MAX)]
+    #[error("the item has {bytes} bytes; the limit is {max}", max = limits::ITEM_BYTES_MAX)]
     ItemSize {
         /// Its size by DynamoDB's rules.
         bytes: usize,
@@ -113,10 +113,10 @@ pub enum ValueError {
     #[error("{0}")]
     Number(#[from] NumberError),
     /// A cell that is no number.
-    #[error("{0:?} is no number; write it as in 1234.5, without a unit or a separator of thousands")]
+    #[error("{0:?} is not a number; write it as in 1234.5, without a unit or thousands separator")]
     NotANumber(String),
     /// Not base64.
-    #[error("binary values are written in base64: {0}")]
+    #[error("binary values must be base64: {0}")]
     Base64(String),
     /// Not text, for instance half of a surrogate pair.
     #[error("malformed string: {0}")]
@@ -142,16 +142,16 @@ pub enum ValueError {
     #[error("the item exceeds the size limit of {max} bytes", max = limits::ITEM_BYTES_MAX)]
     ItemSize,
     /// A set without members.
-    #[error("a set has at least one member")]
+    #[error("a set must have at least one member")]
     EmptySet,
     /// A set with one member twice.
-    #[error("a set has no member twice")]
+    #[error("a set must not contain duplicates")]
     RepeatedMember,
     /// Too deep.
     #[error("lists and maps nest at most {max} levels deep", max = limits::NESTING_LEVELS_MAX)]
     Nesting,
     /// A name that is empty or too long.
-    #[error("an attribute name has 1 to {max} bytes", max = limits::ATTRIBUTE_NAME_BYTES_MAX)]
+    #[error("an attribute name must have 1 to {max} bytes", max = limits::ATTRIBUTE_NAME_BYTES_MAX)]
     Name,
 }
 

@@ -46,7 +46,7 @@ pub struct CsvForm {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
     /// No item is so long.
-    #[error("this is longer than {VALUE_BYTES_MAX} bytes, and an item has 409600 at most")]
+    #[error("the record is longer than {VALUE_BYTES_MAX} bytes; the item size limit is 409600")]
     TooLong,
     /// Not UTF-8.
     #[error(
@@ -54,13 +54,13 @@ pub enum Unreadable {
     )]
     NotUtf8(usize),
     /// The end of the file came first.
-    #[error("the file ends within a list: it is not whole")]
+    #[error("the file is truncated: it ends inside a list")]
     Unclosed,
     /// A cell does not end.
     #[error("a quote is opened here and not closed; close it, or double it if it belongs to the text")]
     Unquoted,
     /// The names of the columns and no cells.
-    #[error("the header stands here again, as where files were joined; it is no item")]
+    #[error("this line repeats the header, as in concatenated files; it is not an item")]
     HeaderAgain,
     /// A quoted cell goes on after its closing quote.
     #[error(
@@ -107,9 +107,9 @@ enum NotationError {
     Header(Unreadable),
     #[error("this is a tar archive; unpack it, and import the files in it")]
     Archive,
-    #[error("this is what `aws` prints for people; run it again with --output json")]
+    #[error("this is the table or text output of `aws`; run it again with --output json")]
     PrintedByAws,
-    #[error("column {0:?} stands twice in the header")]
+    #[error("column {0:?} appears twice in the header")]
     ColumnTwice(String),
     #[error("--column {0}: the header has no such column")]
     NoColumn(String),

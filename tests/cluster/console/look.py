@@ -27,7 +27,7 @@ WINDOW_S = 300
 PANELS = {
     "state": "document.querySelectorAll('#zones .node').length === 3 && state.dataset.urgency !== undefined",
     "availability": "document.querySelectorAll('#timeline .line').length > 0 && moment.textContent.includes('reads')",
-    "keys": "partition.textContent.includes('write units') && partition.textContent.includes('Copies')",
+    "keys": "partition.textContent.includes('write units') && partition.textContent.includes('Replicas')",
     "tables": "[...document.querySelectorAll('#tables tbody button')].some((table) => table.textContent === 'voyages')",
     "slowest": "document.querySelectorAll('#slowest .time i').length > 0",
 }

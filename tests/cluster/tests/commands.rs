@@ -39,11 +39,11 @@ fn items_are_put_found_and_deleted() {
     let refused: [(&[&str], &str); 7] = [
         (&["get", "voyages", "Evenkeel", "-1"], "table voyages has no item with this key"),
         (&["get", "voyages", "Evenkeel"], "also has the sort key leg"),
-        (&["get", "voyages", "Evenkeel", "one"], "\"one\" is no number"),
+        (&["get", "voyages", "Evenkeel", "one"], "\"one\" is not a number"),
         (&["get", "nowhere", "a"], "there is no table nowhere"),
         (&["put", "voyages", r#"{"ship":"Evenkeel"}"#], "key attribute \"leg\" is missing"),
         (&["put", "voyages", "{"], "malformed JSON"),
-        (&["table", "create", "voyages", "--partition-key", "a"], "table voyages exists already"),
+        (&["table", "create", "voyages", "--partition-key", "a"], "table voyages already exists"),
     ];
     for (arguments, reason) in refused {
         let output = dev.run(arguments);

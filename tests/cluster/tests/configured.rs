@@ -91,12 +91,12 @@ fn hosts_have_names_and_new_values_need_no_restart_or_are_said_to_need_one() {
     let router = Process::start("router", &file);
     config["http"]["connections_max"] = Value::Integer(7);
     config["http"]["region"] = "eu-north-1".into();
-    let wanted = "new values are in force: http.connections_max; others need a restart: http.region";
+    let wanted = "new values applied: http.connections_max; others need a restart: http.region";
     router.reload(&config.to_string(), wanted);
 
     let mut config = read(&nodes[0].file);
     config["cluster"]["replace_after_seconds"] = Value::Integer(900);
-    nodes[0].reload(&config.to_string(), "new values are in force: cluster.replace_after_seconds");
+    nodes[0].reload(&config.to_string(), "new values applied: cluster.replace_after_seconds");
     nodes[0].reload("[node]\nidd = 1", "did you mean `id`?");
     nodes[0].reload(&config.to_string(), "nothing has changed");
 }

@@ -101,7 +101,7 @@ async fn partitions_that_a_node_has_lost_records_of_are_copied_again() {
     put(&mut http, "first", ITEMS..2 * ITEMS).await;
     http.create_table("third", &[("k", "S")]).await;
     let said = dev.stop().said;
-    assert!(said.contains("damage on the disk"), "{said}");
+    assert!(said.contains("disk corruption"), "{said}");
 
     // The same log is read again, and nothing more is lost.
     let dev = Dev::start(data);
@@ -163,7 +163,7 @@ async fn the_only_copy_is_refused_until_its_loss_is_accepted() {
     let what_to_do = format!("`evenkeel partition recover {number} --accept-loss`");
     let said = dev.said();
     let named =
-        said.lines().find(|line| line.contains(&format!("the only copy of partition {number} lacks")));
+        said.lines().find(|line| line.contains(&format!("the only replica of partition {number} has lost")));
     assert!(named.is_some_and(|line| line.contains(&what_to_do)), "{said}");
 
     let unsaid = dev.run(&["partition", "recover", &number]);
@@ -180,7 +180,7 @@ async fn the_only_copy_is_refused_until_its_loss_is_accepted() {
     let dev = Dev::start(data);
     assert_eq!(found(&mut dev.http().await, "damaged").await, (0..ITEMS).collect());
     let exit = dev.stop();
-    assert!(!exit.said.contains("the only copy"), "{}", exit.said);
+    assert!(!exit.said.contains("the only replica"), "{}", exit.said);
 }
 
 #[tokio::test]

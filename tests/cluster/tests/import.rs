@@ -134,11 +134,11 @@ async fn bad_lines_are_named_one_by_one_and_the_others_are_written() {
     let bad = [
         (r#"{"pk":"bad","sk":"#.to_owned(), "malformed JSON"),
         (r#"{"pk":"bad"}"#.to_owned(), r#"key attribute "sk" is missing"#),
-        (r#"{"pk":"bad","sk":7}"#.to_owned(), r#"key attribute "sk" has type N, the table wants S"#),
+        (r#"{"pk":"bad","sk":7}"#.to_owned(), r#"key attribute "sk" has type N, but the table requires S"#),
         (r#"["bad"]"#.to_owned(), "not a JSON object"),
         (r#"{"pk":"bad","sk":"1","n":1e999}"#.to_owned(), r#"attribute "n": Number overflow"#),
         (format!(r#"{{"pk":"bad","sk":"{long}"}}"#), "longer than"),
-        (format!(r#"{{"pk":"bad","sk":"1","v":"{}"}}"#, &long[..410_000]), "allowed are 409600"),
+        (format!(r#"{{"pk":"bad","sk":"1","v":"{}"}}"#, &long[..410_000]), "the limit is 409600"),
     ];
     let mut input = String::new();
     for (n, (line, _)) in bad.iter().enumerate() {

@@ -137,7 +137,7 @@ async fn a_running_node_finds_it(data: &Path, pages: &Path) {
         blocks.iter().map(|&offset| Flipped::new(pages.to_owned(), offset + 99)).collect();
     let dev = Dev::start(data);
     let deadline = Instant::now() + FOUND_WITHIN;
-    while !dev.said().contains("damage on the disk: page of partition") {
+    while !dev.said().contains("disk corruption: page of partition") {
         assert!(Instant::now() < deadline, "nothing was told of a bad page: {}", dev.said());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -197,7 +197,7 @@ async fn a_first_start_tells_of_no_damage() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let exit = dev.stop();
-    assert!(!exit.said.contains("damage") && !exit.said.contains("ERROR"), "{}", exit.said);
+    assert!(!["damage", "corrupt", "ERROR"].iter().any(|word| exit.said.contains(word)), "{}", exit.said);
 }
 
 #[test]

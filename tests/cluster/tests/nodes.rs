@@ -85,7 +85,7 @@ fn run_on_without_a_removed_node(arguments: &[&str]) {
         assert!(began.elapsed() < SHOWN_WITHIN, "{}", dev.said());
         std::thread::sleep(Duration::from_millis(10));
     }
-    assert!(!dev.said().contains("it is started again"), "{}", dev.said());
+    assert!(!dev.said().contains("restarting it"), "{}", dev.said());
     assert_eq!(dev.json_of(&["node", "list"]).as_array().map(Vec::len), Some(3));
     assert_eq!(dev.stop().status.code(), Some(0));
 }
@@ -158,5 +158,5 @@ fn a_node_joins_by_any_other_one_and_leaves_for_good_when_it_holds_nothing() {
     assert_eq!(dev.json_of(&["node", "list"]).as_array().map(Vec::len), Some(3));
     let (status, said) = Node::start(&file).last_words();
     assert_eq!(status, Some(3), "{said}");
-    assert!(said.contains("node 4 was removed from the cluster for good"), "{said}");
+    assert!(said.contains("node 4 was permanently removed from the cluster"), "{said}");
 }

@@ -75,7 +75,7 @@ async fn a_request_is_followed_from_the_router_to_the_disks_if_it_asks_for_that(
     assert_eq!(steps(router).last().map(String::as_str), Some("answered with status 200"));
     let written = |part: &&Value| steps(part).iter().any(|step| step.ends_with("it is chosen and applied"));
     let leader = nodes.iter().find(written).unwrap_or_else(|| panic!("nobody has written it: {parts}"));
-    let disks = steps(leader).iter().filter(|step| step.ends_with("has it on its disk")).count();
+    let disks = steps(leader).iter().filter(|step| step.starts_with("durable on node ")).count();
     assert!(disks >= 2, "{leader}");
 
     let output = dev.run(&["trace", "NOBODY"]);
@@ -109,7 +109,7 @@ fn a_log_is_json_if_the_file_says_so() {
     assert!(status == Some(1) && last.contains("/nowhere.key"), "{lines_of_failure:?}");
     let (status, lines) = lines(None);
     assert_eq!(status, Some(0), "{lines:?}");
-    let start = lines.iter().find(|line| line["message"] == "node starts");
+    let start = lines.iter().find(|line| line["message"] == "node starting");
     let start = start.unwrap_or_else(|| panic!("it does not say that it starts: {lines:?}"));
     assert_eq!((&start["level"], &start["node"]), (&json!("INFO"), &json!(1)), "{start}");
     assert!(start["timestamp"].is_string() && start["target"].is_string(), "{start}");

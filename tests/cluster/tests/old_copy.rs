@@ -136,7 +136,7 @@ async fn a_node_with_an_older_copy_of_its_directory_is_refused_and_nothing_is_lo
     let mut three = Node::start(data, 3);
     let status = three.ended().await;
     let said = three.said();
-    assert!(!status.success() && said.contains("has come back with an older copy of its disk"), "{said}");
+    assert!(!status.success() && said.contains("restarted from an outdated disk image"), "{said}");
     assert!(said.contains("a fresh id, an empty directory and `replaces = 3`"), "{said}");
 
     let one = Node::start(data, 1);

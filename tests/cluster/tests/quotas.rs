@@ -60,6 +60,6 @@ async fn native_clients_are_told_which_quota_is_used_up() {
     let message = until_refused(&client, "free", 300 << 10, Quota::KeyRange).await;
     assert!(message.contains("spread the load over more keys"), "{message}");
     let message = until_refused(&client, "limited", 20 << 10, Quota::Table).await;
-    assert!(message.contains("provisioned throughput is used up"), "{message}");
+    assert!(message.contains("provisioned throughput is exceeded"), "{message}");
     dev.stop();
 }

@@ -117,7 +117,7 @@ fn who_cannot_work_without_the_others_is_ready_only_with_them() {
 
     drop((second, third));
     let reason = first.until(false);
-    assert!(reason.starts_with("not ready: no partition here has a leader; a majority"), "{reason}");
+    assert!(reason.starts_with("not ready: no partition on this node has a leader; a majority"), "{reason}");
     let reason = router.until(false);
     assert!(reason.starts_with("not ready: the cluster"), "{reason}");
 
@@ -138,7 +138,7 @@ fn a_router_with_another_key_file_is_not_ready() {
     std::fs::write(cluster.join("other.toml"), text).expect("dev wrote beside it");
     let router = router(cluster, "other.toml").ready();
     let (is_ready, reason) = router.readyz().expect("it has said that it is there");
-    assert!(!is_ready && reason.contains("authentication.key_file does not open the secret"), "{reason}");
+    assert!(!is_ready && reason.contains("authentication.key_file cannot decrypt the secret"), "{reason}");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn nobody_is_ready_whose_certificate_has_expired() {
     let nodes = [1, 2, 3].map(|id| node(cluster, id)).map(Process::ready);
     for node in &nodes {
         let reason = node.until_it_says(false, |reason| reason.contains("or a clock is wrong"));
-        assert!(reason.starts_with("not ready: no partition here has a leader"), "{reason}");
+        assert!(reason.starts_with("not ready: no partition on this node has a leader"), "{reason}");
         assert!(reason.lines().any(|line| line.contains(".pem expired on 2020-01-01: ")), "{reason}");
     }
     let mut router = Command::new(binary::evenkeel());
@@ -185,7 +185,7 @@ fn a_router_is_not_ready_while_applications_refuse_its_certificate() {
     show(2020);
     let router = Process::spawn(&["router"], &file, admin).ready();
     let reason = router.until(false);
-    let expected = "not ready: applications refuse the certificate of the API: it is good from ";
+    let expected = "not ready: clients will reject the API certificate: it is valid only from ";
     assert!(reason.starts_with(expected) && reason.contains("http.pem expired on 2020-01-01"), "{reason}");
     show(2080);
     router.until_it_says(true, |text| text == "ready");

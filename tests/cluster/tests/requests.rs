@@ -68,8 +68,20 @@ async fn bodies_may_come_compressed_and_are_signed_as_they_are_sent() {
         ("PutItem", Some("gzip"), gzip(put.as_bytes()), 200, "{}"),
         ("GetItem", None, Bytes::from_static(get.as_bytes()), 200, "tea tea"),
         ("GetItem", Some("identity"), Bytes::from_static(get.as_bytes()), 200, "tea tea"),
-        ("GetItem", Some("gzip"), Bytes::from_static(get.as_bytes()), 400, "The body is not gzip"),
-        ("GetItem", Some("gzip"), gzip(get.as_bytes()).slice(..30), 400, "The body is not gzip"),
+        (
+            "GetItem",
+            Some("gzip"),
+            Bytes::from_static(get.as_bytes()),
+            400,
+            "Content-Encoding is gzip, but the body is not valid gzip",
+        ),
+        (
+            "GetItem",
+            Some("gzip"),
+            gzip(get.as_bytes()).slice(..30),
+            400,
+            "Content-Encoding is gzip, but the body is not valid gzip",
+        ),
         ("GetItem", Some("br"), Bytes::from_static(get.as_bytes()), 400, "Content-Encoding br of"),
         ("GetItem", Some("gzip"), too_large, 413, "The body of a request has at most 16777216 bytes"),
     ];

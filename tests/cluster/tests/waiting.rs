@@ -50,8 +50,8 @@ fn a_node_says_for_whom_it_waits_and_ends_when_it_is_told_to() {
     for name in ["TERM", "INT"] {
         lose_disk(directory.path(), 1);
         let mut node = spawn(&["node", "--config"], &directory.path().join("node-1/node.toml"));
-        let line = await_line(&mut node, "node 1 waits for the cluster");
-        let named = ["no answer from node 2 (127.0.0.1:", " and node 3 (127.0.0.1:"];
+        let line = await_line(&mut node, "node 1 is waiting for the cluster");
+        let named = ["no response from node 2 (127.0.0.1:", " and node 3 (127.0.0.1:"];
         assert!(named.iter().all(|part| line.contains(part)), "{line}");
         assert_eq!(signal(&mut node, name).code(), Some(0), "SIG{name}");
         let mut said = String::new();
@@ -65,7 +65,7 @@ fn dev_with_processes_that_wait_ends_them_when_it_is_told_to() {
     let directory = stopped_cluster();
     [2, 3].into_iter().for_each(|node| lose_disk(directory.path(), node));
     let mut dev = spawn(&["dev", "--processes", "--port", "0", "--data"], directory.path());
-    await_line(&mut dev, "waits for the cluster");
+    await_line(&mut dev, "is waiting for the cluster");
     assert_eq!(signal(&mut dev, "TERM").code(), Some(0));
     for node in 1..=3 {
         let pid_file = directory.path().join(format!("node-{node}.pid"));

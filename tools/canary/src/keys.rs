@@ -5,17 +5,17 @@ use evenkeel_process::keys::{ADMIN, Key, LOG, Section, Takes};
 /// All of them.
 pub const KEYS: &[Section] = &[
     Section { name: "", is_list: false, text: "", keys: &[LOG] },
-    Section { name: "canary", is_list: false, text: "What the canary asks, and how often.", keys: CANARY },
+    Section { name: "canary", is_list: false, text: "The canary's probe requests.", keys: CANARY },
     Section {
         name: "alarms",
         is_list: false,
-        text: "What the canary looks at, and whom it tells. `docs/alarms.md` lists the alarms.",
+        text: "Monitored processes and alarm delivery. `docs/alarms.md` lists the alarms.",
         keys: ALARMS,
     },
     Section {
         name: "admin",
         is_list: false,
-        text: "Metrics and health of the canary over HTTP. Without this section there is no such port.",
+        text: "The canary's HTTP endpoint for metrics and health. Omit the section to disable it.",
         keys: ADMIN,
     },
     Section { name: "cluster", is_list: false, text: "The cluster that the canary watches.", keys: CLUSTER },
@@ -28,7 +28,7 @@ pub const KEYS: &[Section] = &[
     Section {
         name: "tls",
         is_list: false,
-        text: "The canary's identity towards the nodes: PEM files, relative to this file.",
+        text: "The canary's client certificate for connecting to nodes: PEM files, relative to this file.",
         keys: TLS,
     },
 ];
@@ -38,33 +38,33 @@ const CANARY: &[Key] = &[
         "name",
         Takes::Text,
         "\"db1\"",
-        "What the canary is called. No two of a cluster may have the same name. Without it that is the name of the machine.",
+        "Canary name, unique in the cluster. Defaults to the host name.",
     ),
     Key::required(
         "endpoints",
         Takes::Texts,
-        "URLs of the API, as applications use them. A name stands for all addresses that it leads to, so a name of all \
+        "API URLs, as applications use them. Every address of a host name is probed, so one name for all \
          routers is enough.",
     ),
     Key::optional(
         "authorities",
         Takes::Text,
         "\"/etc/ssl/certs/ca-certificates.crt\"",
-        "Authorities that the API's certificate must come from: a PEM file, relative to this file. Without it that is \
-         `tls.ca`.",
+        "CA certificates for verifying the API: a PEM file, relative to this file. Defaults to `tls.ca`.",
     ),
     Key::optional(
         "per_second",
         Takes::Number,
         "1",
-        "Requests a second, for all routers together: 1 to 100. Without it there is one in five seconds.",
+        "Requests per second across all routers: 1 to 100. Defaults to one every five seconds.",
     )
     .live(),
     Key::optional(
         "untold",
         Takes::Text,
         "\"/var/lib/evenkeel-canary/untold\"",
-        "The file in which counts wait while the cluster is away, relative to this file. Without it they wait in memory.",
+        "File that buffers availability reports while the cluster is unreachable, relative to this file. By \
+         default they stay in memory.",
     ),
 ];
 
@@ -80,28 +80,29 @@ const ALARMS: &[Key] = &[
         "pass_file",
         Takes::Text,
         "\"pass\"",
-        "A file with `name:pass` of a user, relative to this file, if those endpoints ask for it.",
+        "File with `name:password` for those endpoints, if they require it; relative to this file.",
     )
     .live(),
     Key::optional(
         "webhook",
         Takes::Text,
         "\"https://alarms.example.com/evenkeel\"",
-        "The URL to which alarms are sent, as Alertmanager sends them. Without it they are only counted and noted.",
+        "URL that receives alarms in Alertmanager's webhook format. By default alarms are only counted and \
+         recorded.",
     )
     .live(),
     Key::optional(
         "webhook_token_file",
         Takes::Text,
         "\"token\"",
-        "A file with the token that the receiver wants behind `Authorization: Bearer`, relative to this file.",
+        "File with the webhook's bearer token, relative to this file.",
     )
     .live(),
     Key::optional(
         "manual",
         Takes::Text,
         "\"https://manual.example.com/evenkeel\"",
-        "Where the documentation is, for the links in alarms. Without it they name its files.",
+        "Base URL for documentation links in alarms. By default alarms give file names.",
     )
     .live(),
 ];
@@ -111,32 +112,36 @@ const CLUSTER: &[Key] = &[
         "id",
         Takes::Text,
         "\"0123456789abcdef0123456789abcdef\"",
-        "32 hexadecimal digits, as in the files of the nodes. Without it any cluster will do.",
+        "Expected cluster id, 32 hexadecimal digits. By default any cluster is accepted.",
     ),
     Key::required(
         "seeds",
         Takes::Texts,
-        "`host:port` of any shards of nodes. One that answers is enough, so name a shard of several nodes.",
+        "`host:port` of seed nodes (any shard). One reachable seed is enough; list several.",
     ),
-    Key::optional("zone", Takes::Text, "\"a\"", "Where the canary is. What it notices is told by zone."),
+    Key::optional(
+        "zone",
+        Takes::Text,
+        "\"a\"",
+        "The canary's availability zone. Results are reported per zone.",
+    ),
 ];
 
 const AUTHENTICATION: &[Key] = &[Key::optional(
     "key_file",
     Takes::Text,
     "\"users.key\"",
-    "The file under which the secrets of users are sealed, relative to this file. It may be missing only if the routers \
-     verify no signatures.",
+    "Key file that decrypts users' secrets, relative to this file. Required if routers verify signatures.",
 )];
 
 const TLS: &[Key] = &[
-    Key::required("ca", Takes::Text, "Certificate of the cluster's authority."),
+    Key::required("ca", Takes::Text, "The cluster's CA certificate."),
     Key::required(
         "certificate",
         Takes::Text,
         "Certificate of the canary, with the name router.evenkeel or client.evenkeel.",
     ),
-    Key::required("key", Takes::Text, "Its private key."),
+    Key::required("key", Takes::Text, "The certificate's private key."),
 ];
 
 #[cfg(test)]

@@ -7,42 +7,46 @@ use evenkeel_process::Metric;
 /// Operations by way and outcome.
 pub const REQUESTS: Metric = Metric::counter(
     "evenkeel_canary_requests_total",
-    "Operations of this canary by way (read or write) and outcome: done, lost after three attempts, or throttled.",
+    "Canary operations, by the labels way (read or write) and outcome: done, lost (three attempts failed) \
+     or throttled.",
 );
 /// Attempts by router and outcome.
 pub const ATTEMPTS: Metric = Metric::counter(
     "evenkeel_canary_attempts_total",
-    "Attempts for them by router and outcome (done or failed); a failed one is made good at the next router.",
+    "Canary attempts, by router and outcome (done or failed). A failed attempt is retried on the next router.",
 );
 /// Answers that are wrong.
-pub const WRONG_ANSWERS: Metric =
-    Metric::counter("evenkeel_canary_wrong_answers_total", "Answers that no correct store gives.");
+pub const WRONG_ANSWERS: Metric = Metric::counter(
+    "evenkeel_canary_wrong_answers_total",
+    "Responses that failed the canary's correctness checks.",
+);
 /// The buckets of latencies.
 pub const LATENCY_BUCKET: Metric = Metric::counter(
     "evenkeel_canary_microseconds_bucket",
-    "Operations that took at most `le` microseconds, retries included: a histogram.",
+    "Histogram of operation latency in microseconds, including retries.",
 );
 /// Their sum.
 pub const LATENCY_SUM: Metric =
-    Metric::counter("evenkeel_canary_microseconds_sum", "Microseconds that all operations took together.");
+    Metric::counter("evenkeel_canary_microseconds_sum", "Sum of operation latencies in microseconds.");
 /// Their count.
 pub const LATENCY_COUNT: Metric =
-    Metric::counter("evenkeel_canary_microseconds_count", "Operations whose time was taken.");
+    Metric::counter("evenkeel_canary_microseconds_count", "Operations in the latency histogram.");
 /// Canaries that are missing.
 pub const SILENT: Metric =
     Metric::gauge("evenkeel_canary_silent", "Canaries whose heartbeat is older than a minute.");
 /// Partitions that take no writes.
 pub const WITHOUT_QUORUM: Metric = Metric::gauge(
     "evenkeel_canary_partitions_without_quorum",
-    "Partitions that cannot take writes because most of their members are away; ten are counted at most.",
+    "Partitions that cannot accept writes for lack of a quorum, capped at ten.",
 );
 /// Alarms that last.
 pub const ALARM_LASTS: Metric =
-    Metric::gauge("evenkeel_canary_alarms", "1 while an alarm lasts, by its name.");
+    Metric::gauge("evenkeel_canary_alarms", "1 while an alarm is firing, by name.");
 /// Alarms that the webhook has not taken.
 pub const ALARMS_LOST: Metric = Metric::counter(
     "evenkeel_canary_alarms_lost_total",
-    "Alarms that the webhook did not take, also repetitions and ends: it refused them for good, or for an hour.",
+    "Alarm notifications, including repeats and resolutions, dropped after a permanent webhook error or an \
+     hour of retries.",
 );
 
 /// All metrics of a canary.

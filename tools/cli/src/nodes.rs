@@ -294,7 +294,7 @@ pub mod tests {
 
     #[test]
     fn the_list_says_why_nodes_that_are_drained_still_hold_something() {
-        let full = "partition 4 and 2 more wait: no other node of zone a has room for a copy";
+        let full = "partition 4 and 2 more are waiting: no other node in zone a has space for a replica";
         let waiting = vec![full.to_owned(), "table t is being restored: 0 of 3 partitions".to_owned()];
         let held_up = |life| {
             let nodes = vec![node(1, "a", life, 7), node(2, "a", NodeLife::Up, 7), node(3, "b", life, 7)];

@@ -102,15 +102,15 @@ mod tests {
             part(
                 "router web:8000",
                 true,
-                vec![step(21_400, "it may pass"), step(1_420_000, "it has answered")],
+                vec![step(21_400, "authenticated"), step(1_420_000, "it has answered")],
             ),
-            part("node 1, shard 0", false, vec![step(0, "the request has arrived")]),
+            part("node 1, shard 0", false, vec![step(0, "request received")]),
         ];
         let expected = "\
 WHERE            AFTER     WHAT
-router web:8000  0.021 ms  it may pass
+router web:8000  0.021 ms  authenticated
                  1.420 ms  it has answered
-node 1, shard 0  0.000 ms  the request has arrived
+node 1, shard 0  0.000 ms  request received
 ";
         assert_eq!(text(&parts), expected);
         let shown = shown::part(&parts[0]);

@@ -22,7 +22,10 @@ fn a_cluster_gets_its_certificates_and_renews_them() {
     let here = directory.path();
     let too_early = certs(here, &["node", "1"]);
     let said = String::from_utf8_lossy(&too_early.stderr);
-    assert!(too_early.status.code() == Some(1) && said.contains("`evenkeel certs init` makes one"), "{said}");
+    assert!(
+        too_early.status.code() == Some(1) && said.contains("create one with `evenkeel certs init`"),
+        "{said}"
+    );
 
     assert_eq!(lines(here, &["init"]), ["./evenkeel-certs"]);
     let alpha = |name: &str| format!("./evenkeel-certs/alpha/{name}");
@@ -84,10 +87,14 @@ fn wrong_calls_say_what_is_wrong() {
     let directory = tempfile::tempdir().unwrap();
     lines(directory.path(), &["init", "--dir", "one"]);
     let cases: [(&[&str], i32, &str); 6] = [
-        (&["init", "--dir", "one"], 1, "is there already"),
+        (&["init", "--dir", "one"], 1, "already exists"),
         (&["node", "0", "--dir", "one"], 2, "0 is not in 1.."),
         (&["node", "1", "--dir", "one", "--machine", "../alpha"], 1, "\"../alpha\" cannot be the name"),
-        (&["router", "--dir", "one", "--host", "node.evenkeel"], 1, "\"node.evenkeel\" is no host name"),
+        (
+            &["router", "--dir", "one", "--host", "node.evenkeel"],
+            1,
+            "\"node.evenkeel\" is not a valid host name",
+        ),
         (&["renew", "--dir", "one", "alfa"], 1, "one/alfa"),
         (&["show", "nowhere.pem"], 1, "nowhere.pem"),
     ];

@@ -136,9 +136,12 @@ mod tests {
     #[test]
     fn a_lost_write_and_one_that_nobody_made_are_refused() {
         let lost = found(&[(0, 1, put(10), OK), (2, 3, put(20), OK), (4, 5, STRONG, saw(10))]);
-        assert!(lost.iter().any(|what| what.contains("was acknowledged, and the end is 10")), "{lost:?}");
+        assert!(
+            lost.iter().any(|what| what.contains("was acknowledged, but the final state is 10")),
+            "{lost:?}"
+        );
         let nobodys = found(&[(0, 1, put(10), OK), (2, 3, NEAR, saw(11)), (4, 5, STRONG, saw(10))]);
-        assert!(nobodys.iter().any(|what| what.contains("saw 11, which nobody wrote")), "{nobodys:?}");
+        assert!(nobodys.iter().any(|what| what.contains("saw 11, which was never written")), "{nobodys:?}");
     }
 
     #[test]

@@ -139,9 +139,12 @@ fn a_damaged_object_is_spoilt_and_a_newer_one_is_not() {
     assert_eq!(Log::open(&name, other, &object).err(), Some(OTHER));
     assert_eq!(Log::open(&LogName { first: Slot(4), ..name }, FOLDER, &object).err(), Some(OTHER));
     assert_eq!(open_part(FOLDER, &object).err(), Some(OTHER));
-    for (at, what) in
-        [(4, "version"), (6, "kind"), (7, "way to pack or encrypt"), (8, "way to pack or encrypt")]
-    {
+    for (at, what) in [
+        (4, "version"),
+        (6, "kind"),
+        (7, "compression or encryption method"),
+        (8, "compression or encryption method"),
+    ] {
         let mut newer = object.to_vec();
         newer[at] = 9;
         let sum = checksum(&newer[..CHECKSUM_AT], &newer[HEADER_BYTES..]);

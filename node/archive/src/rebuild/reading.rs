@@ -64,7 +64,7 @@ impl<'a, S: Objects> Reading<'a, S> {
                 (slot, partition, kind) == (before.slot.next(), folder.partition, RecordKind::Entry);
             if !is_next || record.checksum != stored_checksum(&record.header, before.checksum, record.payload)
             {
-                return Err(spoilt(FormFault::Spoilt("its entries do not follow each other")));
+                return Err(spoilt(FormFault::Spoilt("its entries are not consecutive")));
             }
             before = Position { slot, checksum: record.checksum };
             if slot == self.at.slot && before != self.at {
@@ -77,7 +77,7 @@ impl<'a, S: Objects> Reading<'a, S> {
             last = Some(record);
         }
         if before != (Position { slot: name.last, checksum: name.after }) {
-            return Err(spoilt(FormFault::Spoilt("it ends with another entry than its name says")));
+            return Err(spoilt(FormFault::Spoilt("its last entry does not match its name")));
         }
         // What ends before the split is that of the whole.
         if next != *folder && name.is_end && self.cut.at == self.at {
@@ -86,7 +86,9 @@ impl<'a, S: Objects> Reading<'a, S> {
                 Some(half) => self.clip(half.lower, half.upper),
                 // The wanted partition may come of a half that was itself split later.
                 None if is_last => {}
-                None => return Err(spoilt(FormFault::Spoilt("the next partition is none of its halves"))),
+                None => {
+                    return Err(spoilt(FormFault::Spoilt("the next partition is not one of its children")));
+                }
             }
         }
         Ok(())

@@ -141,8 +141,7 @@ impl<'a, O: Objects, S: Objects> Merge<'a, O, S> {
                 Origin::Base(parts) => parts.next(self.store).await?,
                 Origin::Run(pieces) => match pieces.next() {
                     Some(piece) => {
-                        let damaged =
-                            || ObjectError::Refused(format!("{piece} was written here and is damaged"));
+                        let damaged = || ObjectError::Refused(format!("temporary file {piece} is corrupt"));
                         Some(open_piece(&self.scratch.get(&piece).await?).ok_or_else(damaged)?)
                     }
                     None => None,

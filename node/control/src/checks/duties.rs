@@ -22,7 +22,7 @@ pub(crate) fn check_duties(table: &TableRow) -> Result<(), ControlError> {
     match fault {
         Some(fault) => Err(ControlError::Invalid(fault)),
         None if duties.encode().len() > DUTIES_BYTES_MAX => {
-            let text = format!("the descriptions of a table's indexes have at most {DUTIES_BYTES_MAX} bytes");
+            let text = format!("a table's index definitions are limited to {DUTIES_BYTES_MAX} bytes");
             Err(ControlError::Invalid(text))
         }
         None => Ok(()),
@@ -32,16 +32,16 @@ pub(crate) fn check_duties(table: &TableRow) -> Result<(), ControlError> {
 fn name_fault(duties: &Duties) -> Option<String> {
     if duties.local.len() > LOCAL_INDEXES_MAX || duties.global.len() > GLOBAL_INDEXES_MAX {
         return Some(format!(
-            "a table has at most {LOCAL_INDEXES_MAX} local and {GLOBAL_INDEXES_MAX} global indexes"
+            "a table can have at most {LOCAL_INDEXES_MAX} local and {GLOBAL_INDEXES_MAX} global indexes"
         ));
     }
     let local = duties.local.iter().map(|index| &index.name);
     let mut names = BTreeSet::new();
     local.chain(duties.global.iter().map(|index| &index.name)).find_map(|name| {
         if !is_name(name) {
-            return Some(format!("an index cannot have the name {name:?}"));
+            return Some(format!("invalid index name {name:?}"));
         }
-        (!names.insert(name)).then(|| format!("there are two indexes of the name {name}"))
+        (!names.insert(name)).then(|| format!("duplicate index name {name}"))
     })
 }
 
@@ -49,16 +49,16 @@ fn name_fault(duties: &Duties) -> Option<String> {
 fn key_fault(table: &TableRow) -> Option<String> {
     let (schema, duties) = (&table.schema, &table.duties);
     if !duties.local.is_empty() && schema.sort.is_none() {
-        return Some("only a table with a sort key has local indexes".to_owned());
+        return Some("local indexes require a table with a sort key".to_owned());
     }
     if duties.local.iter().any(|index| index.sort.name == schema.partition.name) {
-        return Some("a local index is sorted by another attribute than the partition key".to_owned());
+        return Some("a local index's sort key must differ from the partition key".to_owned());
     }
     let global = || duties.global.iter().map(|index| &index.key);
     if !global().all(is_whole) {
         return Some(format!(
-            "the key of a global index has 1 to {INDEX_KEY_ATTRIBUTES_MAX} partition attributes and at most \
-             {INDEX_KEY_ATTRIBUTES_MAX} sort attributes, each of another name"
+            "a global index key must have 1 to {INDEX_KEY_ATTRIBUTES_MAX} partition attributes and at most \
+             {INDEX_KEY_ATTRIBUTES_MAX} sort attributes, all distinct"
         ));
     }
     let mut types: BTreeMap<&str, KeyType> = BTreeMap::new();
@@ -68,9 +68,7 @@ fn key_fault(table: &TableRow) -> Option<String> {
         .chain(global().flat_map(attributes_of));
     all.find_map(|KeyAttribute { name, key_type }| {
         if name.is_empty() || name.len() > KEY_ATTRIBUTE_NAME_BYTES_MAX {
-            return Some(format!(
-                "the name of a key attribute has 1 to {KEY_ATTRIBUTE_NAME_BYTES_MAX} bytes"
-            ));
+            return Some(format!("a key attribute name must have 1 to {KEY_ATTRIBUTE_NAME_BYTES_MAX} bytes"));
         }
         let is_other = types.insert(name, *key_type).is_some_and(|known| known != *key_type);
         is_other.then(|| format!("key attribute {name} cannot have two types"))
@@ -95,17 +93,15 @@ fn projection_fault(duties: &Duties) -> Option<String> {
         Projection::Include(names) => names.len(),
         Projection::All | Projection::KeysOnly => 0,
     });
-    (named.sum::<usize>() > PROJECTED_ATTRIBUTES_MAX).then(|| {
-        format!("the indexes of a table name at most {PROJECTED_ATTRIBUTES_MAX} attributes that they hold")
-    })
+    (named.sum::<usize>() > PROJECTED_ATTRIBUTES_MAX)
+        .then(|| format!("a table's indexes can project at most {PROJECTED_ATTRIBUTES_MAX} attributes"))
 }
 
 fn expiry_fault(duties: &Duties) -> Option<String> {
     let name = &duties.expiry.as_ref()?.attribute;
     let is_possible = (1..=KEY_ATTRIBUTE_NAME_BYTES_MAX).contains(&name.len());
-    (!is_possible).then(|| {
-        format!("the attribute by which items expire has a name of 1 to {KEY_ATTRIBUTE_NAME_BYTES_MAX} bytes")
-    })
+    (!is_possible)
+        .then(|| format!("the TTL attribute name must have 1 to {KEY_ATTRIBUTE_NAME_BYTES_MAX} bytes"))
 }
 
 #[cfg(test)]
@@ -152,7 +148,7 @@ mod tests {
         let expiry = |length| Some(Expiry { attribute: "x".repeat(length) });
         assert_eq!(
             fault(true, Duties { local: vec![by_item()], ..one(item()) }),
-            "there are two indexes of the name byItem"
+            "duplicate index name byItem"
         );
         let fine = Duties {
             local: vec![local("other", key("item", KeyType::S))],
@@ -167,14 +163,17 @@ mod tests {
         for (duties, expected) in [
             (with_local(vec![by_item(); 6]), "at most 5 local"),
             (with_local(vec![local("a:b", key("item", KeyType::S))]), "the name \"a:b\""),
-            (with_local(vec![local("byItem", key("customer", KeyType::S))]), "another attribute"),
+            (
+                with_local(vec![local("byItem", key("customer", KeyType::S))]),
+                "must differ from the partition key",
+            ),
             (with_local(vec![local("byItem", key("at", KeyType::S))]), "attribute at cannot have two types"),
             (one(Vec::new()), "1 to 4 partition attributes"),
-            (one(vec![key("at", KeyType::N)]), "each of another name"),
+            (one(vec![key("at", KeyType::N)]), "all distinct"),
             (one(vec![key("", KeyType::N)]), "1 to 255 bytes"),
             (with(vec![wide("one"), wide("two")]), "at most 100 attributes"),
             (with(vec![global("byItem", item(), long)]), "131072 bytes"),
-            (Duties { expiry: expiry(256), ..Duties::default() }, "items expire"),
+            (Duties { expiry: expiry(256), ..Duties::default() }, "TTL attribute name"),
         ] {
             let found = fault(true, duties);
             assert!(found.contains(expected), "{found:?} is not about {expected:?}");

@@ -17,7 +17,7 @@ impl<R: Runtime> Keeper<R> {
     /// Keeps the map equal to a copy of the catalogue, until that cannot be read or has to be read anew.
     pub(super) async fn follow_copy<D: Disk>(&self, copy: &Partition<D, R>) {
         if let Err(error) = self.follow_changes(copy).await {
-            tracing::debug!(%error, "the copy of the catalogue here cannot be read");
+            tracing::debug!(%error, "cannot read the local catalogue replica");
             self.runtime.sleep(RETRY_PAUSE).await;
         }
     }
@@ -111,6 +111,6 @@ fn take_in(map: &mut Map, rows: &[Row]) {
 
 fn put(map: &mut Map, key: &[u8], row: &[u8]) {
     if let Err(error) = map.put(key, row) {
-        tracing::warn!(row = %catalogue_name(key), %error, "a row of the catalogue is passed over");
+        tracing::warn!(row = %catalogue_name(key), %error, "skipping an unreadable catalogue row");
     }
 }

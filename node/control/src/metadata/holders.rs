@@ -56,7 +56,7 @@ impl<R: Runtime> Keeper<R> {
                     }
                     return true;
                 }
-                Err(error) => tracing::debug!(%error, ?part, "the next holder of the catalogue is asked"),
+                Err(error) => tracing::debug!(%error, ?part, "trying the next catalogue node"),
             }
         }
         false
@@ -75,7 +75,7 @@ impl<R: Runtime> Keeper<R> {
             let Some(question) = question else { break };
             let mut answer = self.sources.compare(at, &question).await?;
             if answer.slot < self.as_of(part).max(Slot(1)) {
-                let message = "its map is not whole, or older than the one here".to_owned();
+                let message = "its partition map is incomplete or older than the local one".to_owned();
                 return Err(CallError::UnderWay { place: at, message });
             }
             if self.runtime.errs(HASH_NOT_COMPARED) {
@@ -112,7 +112,7 @@ impl<R: Runtime> Keeper<R> {
                 self.hold(part, latest);
             }
             Ok(_) => {}
-            Err(error) => tracing::debug!(%error, "nobody leads the catalogue"),
+            Err(error) => tracing::debug!(%error, "the catalogue has no leader"),
         }
     }
 

@@ -86,7 +86,7 @@ impl<R: Runtime> Keeper<R> {
                         self.counts.set(KeeperCounts { mended: counts.mended + mended as u64, ..counts });
                     }
                     Err(error) => {
-                        tracing::debug!(%error, "the next holder of the catalogue is compared with")
+                        tracing::debug!(%error, "trying the next catalogue node for anti-entropy")
                     }
                 }
             }

@@ -58,15 +58,17 @@ impl Reason {
     /// The reason for a person.
     pub fn words(self, zones: &[Zone<'_>]) -> String {
         match self {
-            Reason::NoMajority => "most of its members are on nodes that are down".to_owned(),
-            Reason::OnlyCopy(node) => format!("its only copy is on node {node}, which is down"),
+            Reason::NoMajority => "a majority of its replicas is on nodes that are down".to_owned(),
+            Reason::OnlyCopy(node) => format!("its only replica is on node {node}, which is down"),
             Reason::Alone(node) => {
-                format!("its only copy is on node {node}, and there are fewer than {COPIES} zones for more")
+                format!("its only replica is on node {node}, and replication requires {COPIES} zones")
             }
-            Reason::Unknown(node) => format!("it has a member on node {node}, which is not on record"),
+            Reason::Unknown(node) => format!("it has a replica on node {node}, which is not registered"),
             Reason::NoNode(zone) => format!("zone {} has no other node that is up", zones[zone].name),
-            Reason::NoRoom(zone) => format!("no other node of zone {} has room for a copy", zones[zone].name),
-            Reason::NoZones => format!("fewer than {COPIES} zones have a node that is up and has room"),
+            Reason::NoRoom(zone) => {
+                format!("no other node in zone {} has space for a replica", zones[zone].name)
+            }
+            Reason::NoZones => format!("fewer than {COPIES} zones have a running node with free space"),
         }
     }
 }

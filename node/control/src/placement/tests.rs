@@ -261,29 +261,29 @@ fn what_cannot_be_done_is_said_in_words() {
     assert_eq!(said(&mut world), Vec::<String>::new());
     world.turn(3, NodeLife::Draining);
     world.settle();
-    let alone = "partition 1 and 5 more wait: zone c has no other node that is up";
+    let alone = "partition 1 and 5 more are waiting: zone c has no other node that is up";
     assert_eq!(said(&mut world), [alone]);
     world.turn(3, DOWN);
     assert_eq!(said(&mut world), Vec::<String>::new(), "it may come back");
     world.pass(world.limits.replace_after_ms);
     assert_eq!(said(&mut world), [alone]);
     world.turn(2, DOWN);
-    let stuck = "partition 1 and 5 more wait: most of its members are on nodes that are down";
+    let stuck = "partition 1 and 5 more are waiting: a majority of its replicas is on nodes that are down";
     assert_eq!(said(&mut world), [stuck]);
 
     let mut world = World::new(&["a", "b", "c", "a", "b", "c"]);
     world.found(4, SPACE / 5 * 2);
     world.turn(3, NodeLife::Gone);
-    let full = "partition 1 and 1 more wait: no other node of zone c has room for a copy";
+    let full = "partition 1 and 1 more are waiting: no other node in zone c has space for a replica";
     assert_eq!(said(&mut world), [full]);
 
     let mut world = World::new(&["a"]);
     world.found(1, 1 << 20);
     world.turn(1, NodeLife::Draining);
-    let only = "partition 1 waits: its only copy is on node 1, and there are fewer than 3 zones for more";
+    let only = "partition 1 is waiting: its only replica is on node 1, and replication requires 3 zones";
     assert_eq!(said(&mut world), [only]);
     world.turn(1, DOWN);
-    assert_eq!(said(&mut world), ["partition 1 waits: its only copy is on node 1, which is down"]);
+    assert_eq!(said(&mut world), ["partition 1 is waiting: its only replica is on node 1, which is down"]);
 }
 
 #[test]

@@ -175,8 +175,10 @@ pub struct Waiting {
 impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.partitions {
-            1 => write!(f, "partition {} waits: {}", self.example, self.reason),
-            count => write!(f, "partition {} and {} more wait: {}", self.example, count - 1, self.reason),
+            1 => write!(f, "partition {} is waiting: {}", self.example, self.reason),
+            count => {
+                write!(f, "partition {} and {} more are waiting: {}", self.example, count - 1, self.reason)
+            }
         }
     }
 }

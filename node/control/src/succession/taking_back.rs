@@ -24,12 +24,12 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         let (id, generation) = (asked.partition, asked.generation);
         let partition = self.led(id, generation)?;
         if partition.may_count(asked.member) {
-            return waits("its group counts it as a member, or is about to");
+            return waits("it is a current or pending member of its group");
         }
         let members = partition.redirect().members;
         // It may have asked somebody who is away first, and be gone by now.
         if members.seats().any(|seat| seat.place == asked.at && seat.member > asked.member) {
-            return waits("a later member has taken its place");
+            return waits("a newer replica has replaced it");
         }
         let stand_in = members.seats().find(|seat| seat.kind == MemberKind::Log);
         let stood_for = stand_in.filter(|_| asked.kind == MemberKind::Storage);
@@ -43,7 +43,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         }
         if let Some(Seat { member: lost, .. }) = stood_for {
             if !self.may_return(asked.at) {
-                return waits("its node has to prove itself first");
+                return waits("its node has not been stable for long enough");
             }
             if self.remembers(&self.full, id, asked.at) {
                 // It has found room after all.
@@ -54,7 +54,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         // One without a copy has nothing to give then, and may be in the way of the member that has to come.
         let has_copy = asked.kind == MemberKind::Storage;
         if has_copy && members.places.iter().any(|place| self.shard.is_silent(place.node)) {
-            return waits("another copy is on a node that is away");
+            return waits("another replica is on an unreachable node");
         }
         self.change(id, generation, Change::Settle)
     }
@@ -118,7 +118,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         }
         self.remember(&self.returning, id, to, COPY_RETURNS_WITHIN);
         self.remember(&self.spared, id, to, COPY_SPARED_AGAIN_AFTER);
-        Err("a copy waits there, and comes back early".to_owned())
+        Err("a former replica on that node is rejoining early".to_owned())
     }
 
     /// Whether a copy of a group has to come back early at this place.

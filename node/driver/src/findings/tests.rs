@@ -79,7 +79,7 @@ fn locked_memory_must_do_for_a_core_and_should_do_for_all() {
 #[test]
 fn open_files_must_do_for_the_least_and_should_do_for_all() {
     check(&open_files(1024, 161, 161), Good, &["at most 1024"]);
-    check(&open_files(1024, 256, 8448), Poor, &["Raise the limit to 8448", "connections"]);
+    check(&open_files(1024, 256, 8448), Poor, &["Raise the limit to 8448", "connection limit"]);
     check(&open_files(100, 161, 161), Fatal, &["at most 100", "LimitNOFILE="]);
 }
 
@@ -96,7 +96,7 @@ fn each_shard_wants_a_processor() {
     check(&processors(8, 8, 8), Good, &["8, for 8 shards"]);
     check(&processors(2, 2, 0), Good, &["processors: 2"]);
     assert_eq!(processors(2, 2, 1).measured, "2, for 1 shard");
-    check(&processors(4, 4, 8), Poor, &["4, for 8 shards", "a machine with 8 processors"]);
+    check(&processors(4, 4, 8), Poor, &["4, for 8 shards", "a machine with 8 CPUs"]);
     check(&processors(16, 2, 8), Poor, &["16, with a quota of 2", "CPUQuota="]);
     check(&processors(16, 8, 8), Good, &["with a quota of 8"]);
 }
@@ -106,7 +106,7 @@ fn settings_that_give_away_more_memory_than_there_is_are_named() {
     check(
         &memory(16 << 30, 16 << 30, "--memory-mib"),
         Good,
-        &["16 GiB, of which --memory-mib may take 16 GiB"],
+        &["16 GiB, of which --memory-mib may use 16 GiB"],
     );
     check(&memory(1536 << 20, 2 << 30, "--memory-mib"), Fatal, &["1536 MiB", "2 GiB", "Lower --memory-mib"]);
 }
@@ -122,7 +122,7 @@ fn a_clock_must_be_quick_to_read_and_kept_right() {
     check(&clock_source("xen", "xen", 900), Poor, &["dmesg"]);
     check(&clock_source("tsc", "tsc", 900), Poor, &["dmesg"]);
     check(&time_service(Some(true)), Good, &[]);
-    check(&time_service(None), Good, &["cannot be seen"]);
+    check(&time_service(None), Good, &["unknown: blocked"]);
     check(&time_service(Some(false)), Poor, &["chrony"]);
 }
 
@@ -131,18 +131,22 @@ fn slow_wake_ups_and_flushes_are_told_with_their_time() {
     let us = Duration::from_micros;
     check(&wake_ups(us(60), "6.18.44"), Good, &["0.06 ms"]);
     check(&wake_ups(us(10_000), "6.1.9"), Poor, &["10.00 ms", "Linux 6.1.9 wakes io_uring programs late"]);
-    check(&flushes(us(250), us(90_000)), Good, &["at most 0.25 ms, nearly all 90.00 ms"]);
+    check(&flushes(us(250), us(90_000)), Good, &["median 0.25 ms, tail 90.00 ms"]);
     check(&flushes(us(8_000), us(9_000)), Poor, &["8.00 ms", "SSD"]);
 }
 
 #[test]
 fn a_directory_must_take_direct_io_and_be_writable() {
     let path = Path::new("/data");
-    check(&data_directory(path, false), Good, &["/data takes direct IO"]);
-    check(&data_directory(path, true), Poor, &["/data is in memory", "lost with the power"]);
+    check(&data_directory(path, false), Good, &["/data supports direct IO"]);
+    check(&data_directory(path, true), Poor, &["/data is in memory", "lost on power failure"]);
     let error = io::Error::from_raw_os_error;
     check(&no_direct_io(path, &error(libc::EINVAL)), Fatal, &["file system of /data", "ext4 or xfs"]);
-    let cases = [(libc::ENOSPC, "Make room"), (libc::EACCES, "Let the user"), (libc::EIO, "Choose another")];
+    let cases = [
+        (libc::ENOSPC, "Free up disk space"),
+        (libc::EACCES, "Give this process's user"),
+        (libc::EIO, "Choose another"),
+    ];
     for (code, remedy) in cases {
         check(&unusable_directory(path, &error(code)), Fatal, &["/data cannot be used", remedy]);
     }

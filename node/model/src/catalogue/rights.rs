@@ -50,20 +50,22 @@ pub enum Rights {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RightsError {
     /// Another word.
-    #[error("{0:?} is no right: there are read, write and manage, for all tables or as in read:orders")]
+    #[error(
+        "{0:?} is not a permission: use read, write or manage, alone for all tables or as in read:orders"
+    )]
     Unknown(String),
     /// No table can have such a name.
     #[error(
-        "{0:?} names no table: a name has {TABLE_NAME_BYTES_MIN} to {TABLE_NAME_BYTES_MAX} of a-z, A-Z, 0-9, _, . and \
-         -; its beginning will do with * behind it"
+        "{0:?} has no valid table name: use {TABLE_NAME_BYTES_MIN} to {TABLE_NAME_BYTES_MAX} characters \
+         from a-z, A-Z, 0-9, _, . and -, or a prefix followed by *"
     )]
     Tables(String),
     /// `all` or `nothing` beside other rights.
-    #[error("{0} says everything about a user's rights, and goes with no others")]
+    #[error("{0} cannot be combined with other permissions")]
     NotAlone(String),
     /// Over the limit.
     #[error(
-        "a user has at most {RIGHTS_MAX} rights, not {0}; a name may end with * to stand for many tables"
+        "a user can have at most {RIGHTS_MAX} permissions, not {0}; end a name with * to match many tables"
     )]
     TooMany(usize),
 }
@@ -206,15 +208,15 @@ mod tests {
     #[test]
     fn what_is_no_right_is_named() {
         let cases = [
-            ("reed", "\"reed\" is no right"),
-            ("", "\"\" is no right"),
-            ("Read", "\"Read\" is no right"),
-            ("read:", "\"\" names no table"),
-            ("read:ab", "\"ab\" names no table"),
-            ("read:a*b*", "\"a*b*\" names no table"),
-            ("read:or ders", "\"or\" names no table"),
-            ("all read", "all says everything"),
-            ("read nothing", "nothing says everything"),
+            ("reed", "\"reed\" is not a permission"),
+            ("", "\"\" is not a permission"),
+            ("Read", "\"Read\" is not a permission"),
+            ("read:", "\"\" has no valid table name"),
+            ("read:ab", "\"ab\" has no valid table name"),
+            ("read:a*b*", "\"a*b*\" has no valid table name"),
+            ("read:or ders", "\"or\" has no valid table name"),
+            ("all read", "all cannot be combined"),
+            ("read nothing", "nothing cannot be combined"),
         ];
         for (words, expected) in cases {
             let error = rights(words).unwrap_err().to_string();

@@ -321,7 +321,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         check_item_key(key)?;
         if !is_item(key) {
-            return Err(ItemError::Malformed("this is the key of another row".to_owned()).into());
+            return Err(ItemError::Malformed("the key is reserved for a system row".to_owned()).into());
         }
         let duties = &task.table.duties;
         if let Some(behind) = self.work.behind(|| self.hub.runtime.now_ns()) {

@@ -82,7 +82,7 @@ fn row(margin: &Margin, feed: u64, upto: Slot) -> (Rc<[u8]>, Vec<u8>) {
 fn parse(margin: &Margin, key: &[u8], image: &[u8]) -> Result<(u64, Slot), ItemError> {
     let feed = margin.parse(key).and_then(|(_, feed)| feed.try_into().ok()).map(u64::from_be_bytes);
     let upto = image.get(HEADER_BYTES..).and_then(|slot| slot.try_into().ok()).map(u64::from_le_bytes);
-    let malformed = || ItemError::Malformed("no cursor of a feed".to_owned());
+    let malformed = || ItemError::Malformed("invalid change feed cursor".to_owned());
     feed.zip(upto.map(Slot)).ok_or_else(malformed)
 }
 

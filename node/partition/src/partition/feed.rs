@@ -247,7 +247,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     fn turn_of(&self, key: &[u8]) -> Result<Turn, ReadError> {
         let turn = self.margin.parse(key).and_then(|(_, rest)| Turn::from_bytes(rest));
-        Ok(turn.ok_or_else(|| ItemError::Malformed("the key of a change".to_owned()))?)
+        Ok(turn.ok_or_else(|| ItemError::Malformed("invalid change record key".to_owned()))?)
     }
 
     /// Adds the changes of entries that are not applied, for a test.

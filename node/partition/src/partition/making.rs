@@ -13,7 +13,7 @@ type Made<'a> = (Cow<'a, [u8]>, StoredHeader);
 /// The header of an item that somebody else has encoded, with its size as measured here.
 pub(super) fn checked(item: &[u8]) -> Result<StoredHeader, ItemError> {
     if is_aside(item) {
-        return Err(ItemError::Malformed("it is marked as another row".to_owned()));
+        return Err(ItemError::Malformed("the item is flagged as a system row".to_owned()));
     }
     Ok(ItemView::check(item)?.header())
 }

@@ -69,7 +69,7 @@ impl<'a> PreparedItem<'a> {
     /// # Errors
     /// There is none, or a later program has written it.
     pub fn parse(image: &'a [u8]) -> Result<PreparedItem<'a>, ItemError> {
-        PreparedItem::read(image).ok_or_else(|| ItemError::Malformed("no prepared item".to_owned()))
+        PreparedItem::read(image).ok_or_else(|| ItemError::Malformed("invalid prepared item".to_owned()))
     }
 
     fn read(image: &'a [u8]) -> Option<PreparedItem<'a>> {

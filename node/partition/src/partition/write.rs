@@ -470,7 +470,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Err(WriteError::NotOwned(self.row.id));
         }
         if self.margin.contains(key) {
-            return Err(ItemError::Malformed("this is the key of another row".to_owned()).into());
+            return Err(ItemError::Malformed("the key is reserved for a system row".to_owned()).into());
         }
         Ok(())
     }

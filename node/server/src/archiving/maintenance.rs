@@ -42,7 +42,11 @@ pub async fn maintain(service: &Rc<Service>) {
         let tidied = courier.tidy(windows, now_ms).await;
         retry.record(&tidied.as_ref().map_err(|error| format!("deleting expired objects: {error}")));
         match tidied {
-            Ok(tidied) => tracing::info!(objects = tidied.objects, bytes = tidied.bytes, "archive tidied"),
+            Ok(tidied) => tracing::info!(
+                objects = tidied.objects,
+                bytes = tidied.bytes,
+                "expired archive objects deleted"
+            ),
             Err(error) => {
                 tracing::warn!("archive retention is incomplete: {error}");
                 if matches!(error, RebuildError::Store(ObjectError::Away(_))) {

@@ -46,7 +46,7 @@ pub fn check_nodes(nodes: &[NodeEntry]) -> Result<(), ConfigError> {
     for (index, node) in nodes.iter().enumerate() {
         let key = |field: &str| format!("cluster.nodes[{index}].{field}");
         if node.id == 0 || !ids.insert(node.id) {
-            return Err(fault(key("id"), "must be a number above 0 that no other node has"));
+            return Err(fault(key("id"), "must be a unique number above 0"));
         }
         if node.zone.is_empty() {
             return Err(fault(key("zone"), "must not be empty"));
@@ -58,7 +58,7 @@ pub fn check_nodes(nodes: &[NodeEntry]) -> Result<(), ConfigError> {
             return Err(fault(key("shards"), "must be between 1 and 1024"));
         }
         if node.port == 0 || node.port.checked_add(node.shards - 1).is_none() {
-            return Err(fault(key("port"), "must leave room for one port a shard, between 1 and 65535"));
+            return Err(fault(key("port"), "must leave one port per shard between 1 and 65535"));
         }
         for port in node.port..=node.port + (node.shards - 1) {
             if !addresses.insert((&node.host, port)) {

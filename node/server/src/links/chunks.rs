@@ -46,7 +46,7 @@ pub struct Incoming {
 
 /// A part that does not follow the one before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("part of message {message} at {offset} of {body_bytes} bytes does not follow what came before")]
+#[error("chunk of message {message} at offset {offset} of {body_bytes} bytes is out of order")]
 pub struct Misplaced {
     /// Which message.
     pub message: u64,

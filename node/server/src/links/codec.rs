@@ -25,7 +25,7 @@ pub enum CodecError {
     #[error(transparent)]
     Decode(#[from] evenkeel_wire::DecodeError),
     /// Members that cannot form a group.
-    #[error("a message names members that no group can have")]
+    #[error("a message contains an invalid group membership")]
     Members,
     /// Operations that belong to no entry, or too few.
     #[error("a message carries {found} operations, and its entries have {expected}")]
@@ -36,15 +36,13 @@ pub enum CodecError {
         expected: u64,
     },
     /// A note of a form that this program does not know.
-    #[error(
-        "a message carries an entry whose note has the flags {0:#04x}, which only a newer version can read"
-    )]
+    #[error("a message contains an entry with metadata flags {0:#04x}, which require a newer version")]
     Note(u8),
     /// A key or an image that no write can have made.
-    #[error("a message carries a key or an item of a size that none can have")]
+    #[error("a message contains a key or item of invalid size")]
     Size,
     /// A kind that no link carries.
-    #[error("frames of kind {0:#06x} are no messages between cores")]
+    #[error("frame kind {0:#06x} is not a replication message")]
     Kind(u16),
 }
 

@@ -178,7 +178,7 @@ impl Links {
                 Some((link.to, message))
             }
             Err(reason) => {
-                tracing::warn!(peer = %link.to, reason, "link closed after a message that makes no sense");
+                tracing::warn!(peer = %link.to, reason, "link closed after an invalid message");
                 connection.close(CloseCode::MalformedFrame, &reason);
                 None
             }
@@ -229,7 +229,7 @@ impl Links {
         let node = NodeAddress::from(&join.node);
         let from = Place { node: node.id, shard: (&join.shard).into() };
         if !connection.roles().contains(Role::Node) || connection.node() != Some(from.node) {
-            let message = format!("the certificate shown is not that of node {}", from.node);
+            let message = format!("the peer's certificate was not issued for node {}", from.node);
             return Err(Refusal::new(RefusalCode::Forbidden, message));
         }
         let wanted = Place::from(&join.wanted);
@@ -284,12 +284,12 @@ impl Links {
         let heard_ns = self.core.runtime().now_ns();
         let (outgoing, incoming) = (Outgoing::default(), Incoming::default());
         let up = Up { connection: connection.clone(), lane, bulk, outgoing, incoming, heard_ns };
-        tracing::debug!(peer = %link.to, log_version, "link made");
+        tracing::debug!(peer = %link.to, log_version, "link established");
         self.joined.borrow_mut().insert(connection.id(), link.clone());
         let before = link.up.replace(Some(up));
         if let Some(before) = before {
             self.joined.borrow_mut().remove(&before.connection.id());
-            before.connection.close(CloseCode::Unwanted, "there is a newer link");
+            before.connection.close(CloseCode::Unwanted, "replaced by a newer link");
         }
         link.log_version.set(link.log_version.get().max(log_version));
         link.failures.set(0);
@@ -326,18 +326,18 @@ impl Links {
         let failures = link.failures.get().saturating_add(1);
         link.failures.set(failures);
         let pause = pause(failures, runtime.random());
-        tracing::debug!(peer = %link.to, failures, reason, "link not made");
+        tracing::debug!(peer = %link.to, failures, reason, "link attempt failed");
         link.try_at_ns.set(runtime.now_ns() + pause.as_nanos() as u64);
         let mut reported = link.reported.borrow_mut();
         if *reported != reason && !self.closed.get() {
-            tracing::info!(peer = %link.to, reason, "a link cannot be made");
+            tracing::info!(peer = %link.to, reason, "cannot establish a link");
             *reported = reason;
         }
     }
 
     async fn open(&self, link: &Rc<Link>) -> Result<(), String> {
         let joined = self.core.runtime().within(CONNECT_TIMEOUT, self.open_and_join(link.to)).await;
-        let joined = joined.unwrap_or_else(|| Err(format!("no answer within {CONNECT_TIMEOUT:?}")));
+        let joined = joined.unwrap_or_else(|| Err(format!("no response within {CONNECT_TIMEOUT:?}")));
         let (lane, log_version) = joined?;
         self.install(link, lane, log_version)
     }
@@ -371,7 +371,7 @@ impl Links {
         let joined = decode::<Joined>(&frame).map_err(|error| error.to_string())?;
         if self.log_version.get() != join.log_version {
             // The other core would never hear of it.
-            return Err("the log of this core has gone on in a later version meanwhile".to_owned());
+            return Err("this core switched to a newer log format during the handshake".to_owned());
         }
         let named = u16::from(joined.log_version);
         let log_version = self.common_version(to.node, named, named)?;
@@ -462,7 +462,7 @@ impl Outbox for Links {
         let silent_ns = self.core.runtime().now_ns().saturating_sub(up.heard_ns);
         if silent_ns > SILENCE_MAX.as_nanos() as u64 && !matches!(message, CoreMessage::Group(_)) {
             // A fresh connection gets through at once, while this one would still wait for answers.
-            up.connection.close(CloseCode::Unwanted, "nothing was heard for too long");
+            up.connection.close(CloseCode::Unwanted, "heartbeat timeout");
         }
         match message {
             CoreMessage::Group(message) => self.send_group(up, &message),

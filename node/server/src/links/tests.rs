@@ -390,10 +390,10 @@ fn whoever_does_not_prove_to_be_the_node_it_says_is_refused() {
         let two = start(&core, &authority, 2);
         let third = node_name(NodeId(3));
         let cases: [(&str, &[&str], &str); 4] = [
-            ("a router", &["router.evenkeel"], "the certificate shown is not that of node 1"),
-            ("any node", &[SERVER_NAME], "the certificate shown is not that of node 1"),
-            ("another node", &[SERVER_NAME, &third], "the certificate shown is not that of node 1"),
-            ("no role", &["1.node.evenkeel"], "the certificate shown is not that of node 1"),
+            ("a router", &["router.evenkeel"], "the peer's certificate was not issued for node 1"),
+            ("any node", &[SERVER_NAME], "the peer's certificate was not issued for node 1"),
+            ("another node", &[SERVER_NAME, &third], "the peer's certificate was not issued for node 1"),
+            ("no role", &["1.node.evenkeel"], "the peer's certificate was not issued for node 1"),
         ];
         for (name, names, expected) in cases {
             let impostor = Side::start(&core, 1, authority.config(any_port(), names));

@@ -24,7 +24,7 @@ impl Links {
                 }
                 let is_behind = link.log_version.get() < version;
                 if let Some(up) = link.up.borrow().as_ref().filter(|_| is_behind) {
-                    up.connection.close(CloseCode::Unwanted, "the log is written in a later version");
+                    up.connection.close(CloseCode::Unwanted, "switched to a newer log format");
                 }
                 runtime.sleep(RENEW_PAUSE).await;
             }
@@ -38,8 +38,8 @@ impl Links {
         common_version(lowest, written, present).ok_or_else(|| {
             if common_version(lowest, written, LOG_VERSION).is_some() {
                 return format!(
-                    "node {other} reads log entries from version {lowest} on, and the log of node {own} is still in \
-                     version {present}; run `evenkeel rollout --finish` before you upgrade further"
+                    "node {other} requires log format {lowest} or newer, but node {own} still writes format \
+                     {present}; run `evenkeel rollout --finish` before you upgrade further"
                 );
             }
             let older = if written < LOG_VERSION { other } else { own };

@@ -7,13 +7,13 @@ use evenkeel_process::keys::{ADMIN, Key, LOG, Section, Takes, tls};
 pub const KEYS: &[Section] = &[
     Section { name: "", is_list: false, text: "", keys: &[LOG] },
     Section { name: "metadata", is_list: false, text: "This server.", keys: METADATA },
-    Section { name: "cluster", is_list: false, text: "The cluster that the server knows.", keys: CLUSTER },
     Section {
-        name: "cluster.nodes",
-        is_list: true,
-        text: "At least one node that tells the server of all others.",
-        keys: NODES,
+        name: "cluster",
+        is_list: false,
+        text: "The cluster that the server belongs to.",
+        keys: CLUSTER,
     },
+    Section { name: "cluster.nodes", is_list: true, text: "At least one seed node.", keys: NODES },
     Section {
         name: "tls",
         is_list: false,
@@ -23,7 +23,7 @@ pub const KEYS: &[Section] = &[
     Section {
         name: "admin",
         is_list: false,
-        text: "Metrics and health of the server over HTTP. Without this section there is no such port.",
+        text: "The server's HTTP endpoint for metrics and health. Omit the section to disable it.",
         keys: ADMIN,
     },
 ];
@@ -33,15 +33,10 @@ const METADATA: &[Key] = &[
         "listen",
         Takes::Text,
         "\"0.0.0.0:7100\"",
-        "Where it listens (UDP): address or name of this machine, and port. Routers and clients must reach it under one of \
-         the addresses that `cluster.metadata` in the files of nodes lists.",
+        "UDP HOST:PORT to listen on. Routers and clients must reach it at an address listed in the nodes' \
+         `cluster.metadata`.",
     ),
-    Key::usually(
-        "pin",
-        Takes::Switch,
-        "true",
-        "Whether its thread is bound to a processor of its own. With false the scheduler chooses.",
-    ),
+    Key::usually("pin", Takes::Switch, "true", "Pin the server's thread to its own CPU."),
 ];
 
 const CLUSTER: &[Key] =

@@ -171,7 +171,7 @@ impl Server {
             if ready.is_none() {
                 plan.map.look(!is_whole);
             } else if reminded.elapsed() >= REMINDER {
-                tracing::warn!("the metadata server waits for the cluster: {}", self.awaited());
+                tracing::warn!("the metadata server is waiting for the cluster: {}", self.awaited());
                 reminded = self.core.now();
             }
             let mut pause = pin!(self.pause(ready.is_some()));
@@ -208,7 +208,7 @@ impl Server {
         let nodes = self.nodes.all();
         match nodes.iter().find_map(|node| self.peers.failure(first(node))) {
             Some(reason) => reason,
-            None => "no node that holds the catalogue has told it all tables; one that runs this version must be up"
+            None => "table metadata is not loaded yet; a catalogue node that runs this version must be up"
                 .to_owned(),
         }
     }
@@ -237,7 +237,7 @@ impl Server {
     async fn answer(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
         if caller.in_flight.get() > REQUESTS_IN_FLIGHT_MAX {
             let message =
-                format!("more than {REQUESTS_IN_FLIGHT_MAX} requests of this connection are under way");
+                format!("more than {REQUESTS_IN_FLIGHT_MAX} requests are in flight on this connection");
             return Err(Unanswered::new(RefusalCode::Overloaded, message));
         }
         match Kind::from_number(frame.header.kind) {
@@ -247,7 +247,7 @@ impl Server {
                 Ok(reply(&frame.header, &self.welcome(version)))
             }
             _ if !caller.is_greeted.get() => {
-                Err(Unanswered::new(RefusalCode::Mismatch, "a connection begins with Hello"))
+                Err(Unanswered::new(RefusalCode::Mismatch, "the first message on a connection must be Hello"))
             }
             Some(Kind::LookUps) => {
                 lookups::look_up(self.core.runtime(), &self.keeper, frame, &self.look_ups).await
@@ -260,7 +260,7 @@ impl Server {
                 Ok(reply(&frame.header, &state))
             }
             _ => {
-                let message = "a metadata server only says where tables and partitions are; ask a node";
+                let message = "a metadata server only serves lookups; send this request to a node";
                 Err(Unanswered::new(RefusalCode::Unsupported, message))
             }
         }

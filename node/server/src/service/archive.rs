@@ -57,7 +57,7 @@ impl Service {
         let not_yet = |reason: String| Unanswered::new(RefusalCode::Overloaded, reason);
         let archiver = self.identity.archive.archiver().map_err(|none| not_yet(none.to_string()))?;
         for_this_disk(&self.identity, asked.store.into())
-            .map_err(|_| not_yet("the node is known by another disk".to_owned()))?;
+            .map_err(|_| not_yet("the node is registered with a different disk".to_owned()))?;
         archiver.begin_with_content(&asked.row, &(&asked.source).into())?;
         Ok(reply(&frame.header, &Done {}))
     }

@@ -66,22 +66,24 @@ impl Service {
             Throttled::KeyRange => {
                 let units = self.identity.live.partition_units();
                 let text = format!(
-                    "the keys around this one take {units} write units a second, or three times as many read units, and \
-                     one partition ({id}) may take no more; spread the load over more keys"
+                    "partition {id} has reached its limit of {units} write units per second, or three times \
+                     as many read units; spread the load over more keys"
                 );
                 (RefusalCode::KeyRangeThroughput, text)
             }
             Throttled::Table => {
-                let text = "the table's provisioned throughput is used up; raise it, or ask for less";
+                let text =
+                    "the table's provisioned throughput is exceeded; raise it or reduce the request rate";
                 (RefusalCode::TableThroughput, text.to_owned())
             }
             Throttled::OnDemand => {
-                let text = "the table's limit of throughput on demand is used up; raise it, or ask for less";
+                let text = "the table's maximum on-demand throughput is exceeded; raise it or reduce the request rate";
                 (RefusalCode::OnDemandThroughput, text.to_owned())
             }
             Throttled::NoRoom => {
                 let text = format!(
-                    "this core has no time to spare, and partition {id} has used up its part; try again in a moment"
+                    "this core is saturated and partition {id} has exceeded its allocated capacity; retry \
+                     shortly"
                 );
                 (RefusalCode::Overloaded, text)
             }

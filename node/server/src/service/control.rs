@@ -18,7 +18,7 @@ use std::time::Duration;
 impl Service {
     pub(super) fn control(&self) -> Result<Rc<CoreControl>, Unanswered> {
         let elsewhere = || {
-            let text = "the control plane runs beside partition 0, elsewhere";
+            let text = "the control plane runs on the catalogue leader (partition 0), not on this shard";
             Unanswered::new(RefusalCode::WrongPartition, text)
         };
         let partition = self.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
@@ -130,6 +130,6 @@ pub(super) fn only_from(caller: &Caller, node: NodeId) -> Result<(), Unanswered>
     if caller.roles.contains(Role::Node) && caller.node == Some(node) {
         return Ok(());
     }
-    let text = format!("the certificate shown is not that of node {node}");
+    let text = format!("the peer's certificate was not issued for node {node}");
     Err(Unanswered::new(RefusalCode::Forbidden, text))
 }

@@ -17,11 +17,13 @@ use std::rc::Rc;
 /// Why a copy answers nobody, and what becomes of it.
 pub fn refusal_of(copy: &BrokenCopy) -> String {
     let BrokenCopy { id, missing, .. } = copy;
-    let goes_on = format!("`evenkeel partition recover {id} --accept-loss` has it go on without");
+    let goes_on =
+        format!("run `evenkeel partition recover {id} --accept-loss` to continue without the lost data");
     match copy.is_only {
-        true => format!("the only copy of partition {id} lacks {missing}; {goes_on}"),
+        true => format!("the only replica of partition {id} has lost {missing}; {goes_on}"),
         false => format!(
-            "the copy of partition {id} here lacks {missing}; a new one is made from the others. If there is none, {goes_on}"
+            "this replica of partition {id} has lost {missing} and will be rebuilt from the other replicas. \
+             If there are none, {goes_on}"
         ),
     }
 }
@@ -34,7 +36,7 @@ impl Service {
         if self.control()?.rejoin(at, asked.incarnation.into()).await? {
             return Ok(reply(&frame.header, &Done {}));
         }
-        Err(Unanswered::new(RefusalCode::Overloaded, format!("members on {at} are being replaced")))
+        Err(Unanswered::new(RefusalCode::Overloaded, format!("the replicas on {at} are being replaced")))
     }
 
     /// Lets the only copy of a partition go on without what it lacks.
@@ -50,9 +52,9 @@ impl Service {
                 self.shard.accept_loss(id).await?;
                 copy.missing.to_string()
             }
-            None => "all that was ever written to it".to_owned(),
+            None => "all its data".to_owned(),
         };
-        tracing::warn!("partition {id} goes on without {lost}");
+        tracing::warn!("partition {id} resumes after losing {lost}");
         if id == PartitionId::CATALOGUE {
             self.start_control();
         }
@@ -85,7 +87,7 @@ impl Service {
             Ok(None) => Err(RecoverError::Unknown(id).into()),
             Err(_) => {
                 let text =
-                    format!("the catalogue cannot be asked what partition {id} is; try again when it can");
+                    format!("cannot look up partition {id}: the catalogue is unavailable; retry later");
                 Err(Unanswered::new(RefusalCode::Overloaded, text))
             }
         }

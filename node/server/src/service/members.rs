@@ -118,12 +118,12 @@ pub(super) fn for_this_disk(identity: &Identity, store: u128) -> Result<(), Unan
     if store == identity.store {
         return Ok(());
     }
-    Err(Unanswered::new(RefusalCode::Forbidden, "the disk of this node is not the one it is known by"))
+    Err(Unanswered::new(RefusalCode::Forbidden, "this node is registered with a different disk"))
 }
 
 pub(super) fn from_a_node(caller: &Caller) -> Result<(), Unanswered> {
     if caller.roles.contains(Role::Node) {
         return Ok(());
     }
-    Err(Unanswered::new(RefusalCode::Forbidden, "only a node of the cluster may ask for this"))
+    Err(Unanswered::new(RefusalCode::Forbidden, "this request requires a node certificate"))
 }

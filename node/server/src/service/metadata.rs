@@ -81,7 +81,7 @@ impl Service {
         // Nodes look up little, and whoever holds the catalogue knows.
         let may_ask = self.answers_look_ups() || caller.roles.contains(Role::Node);
         let keeper = self.keeper().filter(|_| may_ask).ok_or_else(|| {
-            let message = "this core is no metadata server, or not any more; ask another one";
+            let message = "this core is not a metadata server; use another server";
             Unanswered::new(RefusalCode::Unsupported, message)
         })?;
         lookups::look_up(self.runtime, &keeper, frame, &self.counts.look_ups).await
@@ -89,7 +89,7 @@ impl Service {
 
     pub(super) async fn compare_maps(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
         let keeper = self.keeper().ok_or_else(|| {
-            let message = "this core keeps no map of all partitions; those that hold the catalogue do";
+            let message = "this core has no partition map; use a catalogue node";
             Unanswered::new(RefusalCode::Unsupported, message)
         })?;
         lookups::compare(&keeper, frame).await

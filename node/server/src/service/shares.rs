@@ -14,7 +14,7 @@ use evenkeel_wire::{Frame, RefusalCode, decode};
 impl Service {
     pub(super) fn take_shares(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
         if !caller.roles.contains(Role::Router) && !caller.roles.contains(Role::Node) {
-            let text = "only routers and nodes of the cluster may ask for shares of throughput";
+            let text = "throughput quota requests require a router or node certificate";
             return Err(Unanswered::new(RefusalCode::Forbidden, text));
         }
         let asked = TakeShares::from(decode::<TakeShares>(frame).map_err(malformed)?);

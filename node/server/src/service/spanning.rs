@@ -142,7 +142,8 @@ impl<'a> Span<'a> {
             }
             // Whoever leads the next partition need not lead the one before it, and would send the request back.
             Some(_) if error.is_elsewhere() => {
-                let text = "the partition was split, and nobody has all of the range; look it up again";
+                let text =
+                    "the partition was split and the range now spans several partitions; look it up again";
                 Err(Unanswered::new(RefusalCode::WrongPartition, text))
             }
             _ => Err(error),

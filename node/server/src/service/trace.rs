@@ -37,15 +37,14 @@ impl Service {
             Some(partition) => self.follow(self.carry_out(caller, &request), &partition).await,
             None => (self.carry_out(caller, &request).await, Vec::new()),
         };
-        let mut steps = vec![TraceStep { after_ns: 0, what: "the request has arrived".to_owned() }];
+        let mut steps = vec![TraceStep { after_ns: 0, what: "request received".to_owned() }];
         if let Some(slot) = answer.as_ref().ok().and_then(written_slot) {
             steps.extend(steps_of(slot, &seen, began_ns));
         }
         let after_ns = self.runtime.now_ns() - began_ns;
         let reads = self.shard.cache_counts().device_reads - reads_before;
         if reads > 0 {
-            let what =
-                format!("{reads} pages were read from the disk meanwhile, for all requests of this core");
+            let what = format!("{reads} pages read from disk meanwhile, across all requests on this core");
             steps.push(TraceStep { after_ns, what });
         }
         steps.push(TraceStep { after_ns, what: outcome(&answer) });
@@ -66,7 +65,7 @@ impl Service {
             Some(Kind::Prepare) => self.prepare(caller, request).await,
             Some(Kind::Finish) => self.finish(caller, request).await,
             Some(Kind::GetTogether) => self.get_together(caller, request).await,
-            _ => Err(Unanswered::new(RefusalCode::Unsupported, "only requests for items can be followed")),
+            _ => Err(Unanswered::new(RefusalCode::Unsupported, "only item requests can be traced")),
         }
     }
 
@@ -112,7 +111,7 @@ impl Service {
         let keep = decode::<KeepTrace>(frame).map_err(malformed)?;
         match self.traces.keep(&keep.id, (&keep.part).into()) {
             true => Ok(reply(&frame.header, &Done {})),
-            false => Err(Unanswered::new(RefusalCode::Invalid, "the part of the trace is too large")),
+            false => Err(Unanswered::new(RefusalCode::Invalid, "the trace span is too large")),
         }
     }
 
@@ -148,8 +147,8 @@ fn steps_of(slot: Slot, seen: &[(u64, Progress)], began_ns: u64) -> Vec<TraceSte
     for (place, _) in seen.last().map(|(_, progress)| progress.durable.as_slice()).unwrap_or_default() {
         let is_there = |(at, upto): &(Place, Slot)| at == place && *upto >= slot;
         match first(&|progress| progress.durable.iter().any(is_there)) {
-            None => late.push((applied_ns, format!("node {} has not said yet that it has it", place.node))),
-            durable_ns => steps.push((durable_ns, format!("node {} has it on its disk", place.node))),
+            None => late.push((applied_ns, format!("node {} has not acknowledged yet", place.node))),
+            durable_ns => steps.push((durable_ns, format!("durable on node {}", place.node))),
         }
     }
     steps.push((applied_ns, "most members have it: it is chosen and applied".to_owned()));
@@ -163,9 +162,9 @@ fn steps_of(slot: Slot, seen: &[(u64, Progress)], began_ns: u64) -> Vec<TraceSte
 /// The answer in words.
 fn outcome(answer: &Result<Bytes, Unanswered>) -> String {
     match answer {
-        Ok(frame) => format!("the answer leaves, {} bytes", frame.len()),
+        Ok(frame) => format!("response sent, {} bytes", frame.len()),
         Err(Unanswered::Refusal(refusal)) => format!("refused: {}", refusal.message),
-        Err(Unanswered::Elsewhere(_) | Unanswered::Owner(_)) => "sent on to the member that leads".to_owned(),
+        Err(Unanswered::Elsewhere(_) | Unanswered::Owner(_)) => "redirected to the leader".to_owned(),
     }
 }
 
@@ -191,10 +190,10 @@ mod tests {
             steps_of(Slot(7), &seen, 100).into_iter().map(|step| (step.after_ns, step.what)).collect();
         let expected = [
             (10, "it goes to the log, at slot 7, and to the other members"),
-            (30, "node 2 has it on its disk"),
-            (50, "node 1 has it on its disk"),
+            (30, "durable on node 2"),
+            (50, "durable on node 1"),
             (50, "most members have it: it is chosen and applied"),
-            (50, "node 3 has not said yet that it has it"),
+            (50, "node 3 has not acknowledged yet"),
         ];
         assert_eq!(said, expected.map(|(after_ns, what)| (after_ns, what.to_owned())));
         assert!(steps_of(Slot(7), &[], 0).is_empty());

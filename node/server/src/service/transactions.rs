@@ -51,7 +51,7 @@ impl Service {
     pub(super) async fn get_together(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
         let wanted = decode::<GetTogether>(frame).map_err(malformed)?;
         if wanted.keys.len() > TRANSACTION_ITEMS_MAX {
-            let message = format!("at most {TRANSACTION_ITEMS_MAX} items are read together");
+            let message = format!("a transaction can read at most {TRANSACTION_ITEMS_MAX} items");
             return Err(Unanswered::new(RefusalCode::Invalid, message));
         }
         let key = wanted.keys.first().map(|key| &key[..]).unwrap_or_default();

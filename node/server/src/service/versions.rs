@@ -36,7 +36,7 @@ impl Service {
                 AdoptError::Refused(_) => RefusalCode::Overloaded,
                 AdoptError::Log(_) => RefusalCode::Failed,
             };
-            Unanswered::new(code, format!("the log does not go on in the latest version yet: {error}"))
+            Unanswered::new(code, format!("cannot switch to the latest log format yet: {error}"))
         })?;
         self.links.write_log_in(self.shard.log_version());
         Ok(reply(&frame.header, &Done {}))

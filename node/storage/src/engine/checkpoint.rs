@@ -51,14 +51,14 @@ const FREED_AT_ONCE: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
     /// The partition is not here, or was dropped or replaced during the checkpoint.
-    #[error("partition {id} is not here any more")]
+    #[error("partition {id} is no longer on this shard")]
     Gone {
         /// The partition.
         id: PartitionId,
     },
     /// Another checkpoint of the partition is under way, or it is part of one that has not been
     /// [cut](crate::Engine::cut) yet.
-    #[error("partition {id} is being checkpointed already")]
+    #[error("partition {id} is already being checkpointed")]
     UnderWay {
         /// The partition.
         id: PartitionId,

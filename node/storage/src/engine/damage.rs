@@ -30,7 +30,7 @@ pub enum Damage {
     #[error("lost: {0}")]
     Log(Missing),
     /// Every page is as it was written, but the content differs from that of most replicas.
-    #[error("the content differs from that of most replicas")]
+    #[error("the data differs from the majority of replicas")]
     Differs,
 }
 

@@ -195,7 +195,7 @@ async fn look_at_superblock<D: Disk>(
             Ok(Some(superblock))
         }
         Ok(None) => {
-            found.faults.push(format!("{} has no superblock that counts", FileId::Pages));
+            found.faults.push(format!("{} has no valid superblock", FileId::Pages));
             Ok(None)
         }
         Err(fault @ OpenError::Disk(_)) => Err(fault),

@@ -44,13 +44,13 @@ pub struct Content<D: Disk, R: Runtime> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
     /// There is a partition with this id.
-    #[error("partition {id} exists already")]
+    #[error("partition {id} already exists")]
     Exists {
         /// The id.
         id: PartitionId,
     },
     /// A key does not follow the one before it.
-    #[error("key {} is not behind the one before it", key.escape_ascii())]
+    #[error("key {} is not greater than the previous key", key.escape_ascii())]
     OutOfOrder {
         /// The key.
         key: Box<[u8]>,

@@ -51,7 +51,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     ) -> Result<(Self, Recovery), OpenError> {
         config.wal.check()?;
         if config.held_log_bytes > config.wal.wal_bytes_max / HELD_PART {
-            return Err(OpenError::Config { reason: "at most a quarter of the log stays for a reader" });
+            return Err(OpenError::Config {
+                reason: "at most a quarter of the WAL can be retained for a reader",
+            });
         }
         let (pages_config, limits) = (config.pages(), config.pages.limits);
         let EngineConfig { cluster, node, shard, wal, table_bytes_max, notes_ns, held_log_bytes, .. } =
@@ -114,7 +116,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             Ok(()) => Ok((engine, recovery)),
             Err(WalFailed::Disk(error)) => Err(error.into()),
             Err(WalFailed::Closed) => {
-                Err(OpenError::Config { reason: "the executor ended while the log was opened" })
+                Err(OpenError::Config { reason: "the executor stopped while the WAL was being opened" })
             }
         }
     }
@@ -250,7 +252,7 @@ pub(super) async fn read_blocks<D: Disk, R: Runtime>(
         Err(corrupt) => Err(OpenError::Corrupt {
             file: FileId::Pages,
             offset,
-            expected: format!("what partition {} knew at slot {}", checkpoint.id, checkpoint.applied),
+            expected: format!("the state of partition {} at slot {}", checkpoint.id, checkpoint.applied),
             found: corrupt.to_string(),
         }),
     }
@@ -260,16 +262,16 @@ pub(super) async fn read_blocks<D: Disk, R: Runtime>(
 pub(super) fn check_junction(found: &Found, flip: u64, log_frame: u64) -> Result<(), OpenError> {
     let corrupt = |file, expected, found| Err(OpenError::Corrupt { file, offset: 0, expected, found });
     if found.flip > flip {
-        let expected = format!("flip {} or a later one, which the log knows durable", found.flip);
-        return corrupt(FileId::Pages, expected, format!("flip {flip}"));
+        let expected = format!("checkpoint {} or later, which the WAL records as durable", found.flip);
+        return corrupt(FileId::Pages, expected, format!("checkpoint {flip}"));
     }
     if flip > 0 && found.frames == 0 {
-        let expected = format!("the log of a shard with {flip} flips of its pages");
+        let expected = format!("the WAL of a shard with {flip} checkpoints");
         return corrupt(FileId::Segment(0), expected, "no frame in any file".to_owned());
     }
     if log_frame > found.last {
         let file = found.live.last().map_or(FileId::Segment(0), |segment| segment.file);
-        let expected = format!("frame {log_frame}, which flip {flip} knows durable");
+        let expected = format!("frame {log_frame}, which checkpoint {flip} records as durable");
         return corrupt(file, expected, format!("frame {} as the last one", found.last));
     }
     Ok(())

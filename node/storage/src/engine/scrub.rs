@@ -351,7 +351,7 @@ pub(super) async fn frame_at<D: Disk>(
     let room = usize::try_from(segment_bytes - offset).unwrap_or(usize::MAX);
     let block = reader.piece(segment.file, offset, BLOCK_BYTES).await.map_err(|error| error.to_string())?;
     let claim = frame::claim(block, room).filter(|claim| claim.segment == segment.sequence);
-    let claim = claim.ok_or_else(|| "nothing that begins like a frame of its segment".to_owned())?;
+    let claim = claim.ok_or_else(|| "no valid frame header for its segment".to_owned())?;
     let bytes = reader.piece(segment.file, offset, claim.frame_bytes).await;
     match frame::open(bytes.map_err(|error| error.to_string())?) {
         Ok(frame) => Ok(frame),

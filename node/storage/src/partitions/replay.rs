@@ -79,8 +79,8 @@ impl Partitions {
             self.orphans.entry(child.id).or_insert_with(|| Orphan {
                 id: child.id,
                 at,
-                expected: format!("partition {id}, which it comes from, or its end"),
-                found: "only the split that made it".to_owned(),
+                expected: format!("its parent partition {id}, or its deletion"),
+                found: "only the split that created it".to_owned(),
             });
         }
         Ok(())
@@ -101,7 +101,7 @@ impl Partitions {
             self.orphans.entry(id).or_insert_with(|| Orphan {
                 id,
                 at,
-                expected: format!("the creation of partition {id}, or its end"),
+                expected: format!("the creation of partition {id}, or its deletion"),
                 found: "only records about it".to_owned(),
             });
             return Ok(());

@@ -220,16 +220,16 @@ fn union<'a>(sets: impl IntoIterator<Item = &'a ExtentSet>) -> Vec<Range<u64>> {
 
 /// Reads what [`encode_sets`] wrote; all runs must lie in `within`.
 pub(super) fn decode_set(reader: &mut Reader<'_>, within: Range<u64>) -> Result<ExtentSet, DecodeFault> {
-    let count = reader.variable("number of free runs")?;
+    let count = reader.variable("number of free extents")?;
     let mut runs = Vec::new();
     let (mut blocks_of_all, mut end) = (0, 0u64);
     for index in 0..count {
-        let gap = reader.variable("distance of a free run")?;
-        let blocks = reader.variable("length of a free run")?;
+        let gap = reader.variable("distance of a free extent")?;
+        let blocks = reader.variable("length of a free extent")?;
         let first = end.checked_add(gap).filter(|first| *first >= within.start && (index == 0 || gap > 0));
-        let first = first.ok_or_else(|| reader.fault("distance of a free run", gap))?;
+        let first = first.ok_or_else(|| reader.fault("distance of a free extent", gap))?;
         let run_end = first.checked_add(blocks).filter(|end| blocks > 0 && *end <= within.end);
-        end = run_end.ok_or_else(|| reader.fault("length of a free run", blocks))?;
+        end = run_end.ok_or_else(|| reader.fault("length of a free extent", blocks))?;
         runs.push((first, blocks));
         blocks_of_all += blocks;
     }

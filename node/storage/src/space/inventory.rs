@@ -263,14 +263,14 @@ impl Inventory {
         let state = |partition: &InventoryRow| partition.state.map(|state| state.page.extent);
         for extent in partitions.iter().flat_map(|one| [root(one), state(one)]).flatten() {
             if free.overlaps(&extent.into()) {
-                return Err(reader.fault("free run", extent.first_block));
+                return Err(reader.fault("free extent", extent.first_block));
             }
         }
-        reader.rest_is_zero("rest of the inventory")?;
+        reader.rest_is_zero("trailing bytes of the manifest")?;
         let is_forgetful = flags & FLAG_FORGETFUL != 0;
         let inventory = Inventory { log_frame, is_forgetful, history, memo, partitions };
         if inventory.version() != version {
-            return Err(reader.fault("format version, which tells of what there is not", version.into()));
+            return Err(reader.fault("format version, given the manifest's content,", version.into()));
         }
         Ok(DecodedInventory { inventory, free })
     }

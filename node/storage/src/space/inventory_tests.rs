@@ -155,7 +155,7 @@ fn a_inventory_is_read_as_it_was_written_with_zeros_behind_it() {
     }
     let last = bytes.len() - 1;
     bytes[last] = 1;
-    assert_eq!(Inventory::decode(&bytes, 7, BLOCKS).unwrap_err().what, "rest of the inventory");
+    assert_eq!(Inventory::decode(&bytes, 7, BLOCKS).unwrap_err().what, "trailing bytes of the manifest");
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn a_inventory_that_contradicts_itself_is_refused() {
     let mut rooted = partition(100, b"", true);
     rooted.root.as_mut().unwrap().page.extent.first_block = 105;
     let free_root = Inventory { partitions: vec![rooted], ..Inventory::default() }.encode(7, &extents());
-    assert_eq!(Inventory::decode(&free_root, 7, BLOCKS).unwrap_err().what, "free run");
+    assert_eq!(Inventory::decode(&free_root, 7, BLOCKS).unwrap_err().what, "free extent");
     for length in 0..good.len() {
         assert!(Inventory::decode(&good[..length], 7, BLOCKS).is_err(), "{length} bytes of it");
     }

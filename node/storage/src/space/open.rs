@@ -31,17 +31,17 @@ impl PagesConfig {
         for (holds, reason) in [
             (
                 self.step_bytes > HEAD_BLOCKS * BLOCK && self.step_bytes.is_multiple_of(BLOCK),
-                "a step of the page file is more than 256 KiB and a multiple of 4096",
+                "the page file's growth step must be more than 256 KiB and a multiple of 4096",
             ),
             (
                 self.first_bytes > HEAD_BLOCKS * BLOCK
                     && self.first_bytes <= self.bytes_max
                     && self.first_bytes.is_multiple_of(BLOCK),
-                "a new page file is more than 256 KiB and a multiple of 4096",
+                "the page file's initial size must be more than 256 KiB and a multiple of 4096",
             ),
             (
                 self.bytes_max >= self.step_bytes && self.bytes_max.is_multiple_of(BLOCK),
-                "the page file may have at least one step, and a multiple of 4096",
+                "the page file's size limit must be at least one growth step and a multiple of 4096",
             ),
         ] {
             if !holds {
@@ -169,13 +169,13 @@ pub async fn read_inventory<D: Disk>(
         found,
     };
     if let Some(byte) = rest.iter().find(|byte| **byte != 0) {
-        return Err(unsupported("rest of the inventory", u64::from(*byte)));
+        return Err(unsupported("trailing bytes of the manifest", u64::from(*byte)));
     }
     let decoded = Inventory::decode(body, superblock.sequence, superblock.blocks_total)
         .map_err(|fault| unsupported(fault.what, fault.found))?;
     for piece in &superblock.pieces {
         if decoded.free.overlaps(&piece.extent.into()) {
-            return Err(unsupported("free run", piece.extent.first_block));
+            return Err(unsupported("free extent", piece.extent.first_block));
         }
     }
     Ok(decoded)
@@ -186,7 +186,7 @@ async fn read_piece<D: Disk>(disk: &D, piece: &PageReference) -> Result<D::Buffe
     let read = disk.read(FileId::Pages, extent.offset(), disk.page_buffer(extent.bytes())).await?;
     let found = checksum(&read);
     if found != piece.checksum {
-        let expected = format!("a piece of the inventory with checksum {:016x}", piece.checksum);
+        let expected = format!("a manifest chunk with checksum {:016x}", piece.checksum);
         return Err(corrupt(extent.offset(), expected, format!("checksum {found:016x}")));
     }
     Ok(read)

@@ -145,7 +145,7 @@ impl Superblock {
         let piece_count = reader.u32("piece count")?;
         let sequence = reader.u64("sequence")?;
         let blocks_total = reader.u64("blocks total")?;
-        let inventory_bytes = reader.u64("inventory bytes")?;
+        let inventory_bytes = reader.u64("manifest bytes")?;
         if reader.u128("reserved field")? != 0 {
             return Err(reader.fault("reserved field", 1));
         }
@@ -160,7 +160,7 @@ impl Superblock {
         reader.rest_is_zero("rest of the superblock")?;
         let room: u64 = pieces.iter().map(|piece| piece.extent.bytes() as u64).sum();
         if inventory_bytes > room || (pieces.is_empty() && sequence > 0) {
-            return Err(reader.fault("inventory bytes", inventory_bytes));
+            return Err(reader.fault("manifest bytes", inventory_bytes));
         }
         Ok(Superblock { cluster, node, shard, sequence, blocks_total, inventory_bytes, pieces })
     }
@@ -175,7 +175,7 @@ pub(super) fn read_reference(
     let blocks = reader.u32("block count")?;
     let end = first_block.checked_add(blocks.into()).filter(|end| *end <= blocks_total);
     if first_block < HEAD_BLOCKS || blocks == 0 || end.is_none() {
-        return Err(reader.fault("place of a page", first_block));
+        return Err(reader.fault("page address", first_block));
     }
     reader.expect_u32(0, "reserved field")?;
     let checksum = reader.u64("checksum of a page")?;
@@ -267,7 +267,7 @@ pub(super) mod tests {
             (36, 161, "piece count"),
             (36, 1, "rest of the superblock"),
             (64, 1, "reserved field"),
-            (96, 0, "place of a page"),
+            (96, 0, "page address"),
             (108, 1, "reserved field"),
             (4000, 1, "rest of the superblock"),
         ] {

@@ -80,7 +80,7 @@ impl<'a> InnerView<'a> {
             let blocks = u32_at(child, 8);
             let fits = child.len() == CHILD_BYTES && u64_at(child, 0).checked_add(blocks.into()).is_some();
             if !fits || u64_at(child, 0) < HEAD_BLOCKS || blocks == 0 || u32_at(child, 12) != 0 {
-                return Err(DecodeFault { what: "place of a page", at: index, found: u64_at(child, 0) });
+                return Err(DecodeFault { what: "page address", at: index, found: u64_at(child, 0) });
             }
         }
         Ok((header, InnerView(view)))

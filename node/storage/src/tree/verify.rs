@@ -183,7 +183,7 @@ fn check_key(subtree: &Subtree, last: Option<&[u8]>, key: &[u8]) -> Result<(), F
         return Ok(());
     }
     let expected = match last {
-        Some(last) if !rises => format!("a key behind {}", last.escape_ascii()),
+        Some(last) if !rises => format!("a key after {}", last.escape_ascii()),
         _ => format!(
             "keys from {} to {}",
             subtree.lower.escape_ascii(),

@@ -99,23 +99,26 @@ impl WalConfig {
         for (holds, reason) in [
             (
                 whole(self.segment_bytes) && whole(frame_bytes) && whole(frame_bytes_max),
-                "sizes are multiples of 4096",
+                "sizes must be multiples of 4096",
             ),
-            (self.segment_bytes <= u64::from(u32::MAX), "a segment is smaller than 4 GiB"),
-            (frame_bytes <= frame_bytes_max, "the largest frame is not smaller than an ordinary one"),
-            (self.frame_bytes_max <= FRAME_BYTES_MAX, "a frame is at most as large as readers accept"),
+            (self.segment_bytes <= u64::from(u32::MAX), "a segment must be smaller than 4 GiB"),
+            (frame_bytes <= frame_bytes_max, "the maximum frame size must be at least the normal frame size"),
+            (
+                self.frame_bytes_max <= FRAME_BYTES_MAX,
+                "the maximum frame size must not exceed what readers accept",
+            ),
             (
                 frame_bytes_max + 2 * block <= self.segment_bytes,
-                "a segment takes its largest frame and two empty ones",
+                "a segment must fit the largest frame and two empty ones",
             ),
             (
                 (1..=WRITES_IN_FLIGHT_MAX).contains(&self.writes_in_flight_max),
-                "one or two writes are in flight",
+                "the number of writes in flight must be one or two",
             ),
-            (self.files_max() >= 2, "the log's budget is at least two segments"),
+            (self.files_max() >= 2, "the WAL size limit must be at least two segments"),
             (
                 !self.idle_frame_after.is_zero() && !self.idle_frame_every.is_zero(),
-                "idle frames are some time apart",
+                "the idle frame interval must be above 0",
             ),
         ] {
             if !holds {

@@ -370,7 +370,7 @@ pub fn read_payload(payload: &[u8]) -> Result<(Vec<Operation>, &[u8]), RecordFau
         });
     }
     if rest.len() != note_bytes {
-        return Err(RecordFault { what: "bytes behind the operations", found: rest.len() as u64 });
+        return Err(RecordFault { what: "bytes after the operations", found: rest.len() as u64 });
     }
     Ok((operations, rest))
 }

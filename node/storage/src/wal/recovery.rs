@@ -226,7 +226,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             file_next = file_next.max(number + 1);
             if bytes != segment_bytes {
                 return Err(OpenError::Config {
-                    reason: "there are segment files of another size than configured",
+                    reason: "existing segment files differ from the configured size",
                 });
             }
             files.push(file);
@@ -488,7 +488,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         if let Some(head) = self.heads.iter().find(newer) {
             let (file, sequence) = (head.file, head.header.sequence);
             return Err(corrupt(format!(
-                "a run in {file} that begins with frame {sequence}, behind another frame"
+                "a run in {file} that begins with frame {sequence}, after a different frame"
             )));
         }
         let unread: Vec<FileId> = self
@@ -564,7 +564,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 offset: broken_at,
                 expected: format!("frame {sequence}"),
                 found: format!(
-                    "nothing whole, though frame {} in {file} at offset {offset} says it was durable",
+                    "no intact frame, although frame {} in {file} at offset {offset} records it as durable",
                     header.sequence
                 ),
             });

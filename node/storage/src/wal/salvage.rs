@@ -148,7 +148,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             return Err(OpenError::Corrupt {
                 file: self.files.first().copied().unwrap_or(FileId::Segment(0)),
                 offset: 0,
-                expected: format!("the log of this shard, up to frame {durable}"),
+                expected: format!("the WAL of this shard, up to frame {durable}"),
                 found: "no frame in any file".to_owned(),
             });
         };

@@ -48,7 +48,7 @@ pub fn read_split(payload: &[u8]) -> Result<(&[u8], [Child<'_>; 2]), RecordFault
     let children = [take_child(&mut rest)?, take_child(&mut rest)?];
     match rest.len() {
         0 => Ok((key, children)),
-        more => Err(RecordFault { what: "bytes behind a split", found: more as u64 }),
+        more => Err(RecordFault { what: "bytes after a split", found: more as u64 }),
     }
 }
 
@@ -99,7 +99,7 @@ mod tests {
             assert_eq!(refused.what, "length of a split", "{bytes}");
         }
         payload.push(0);
-        assert_eq!(read_split(&payload), Err(RecordFault { what: "bytes behind a split", found: 1 }));
+        assert_eq!(read_split(&payload), Err(RecordFault { what: "bytes after a split", found: 1 }));
     }
 
     proptest! {

@@ -22,7 +22,7 @@ impl<'a> PayloadView<'a> {
             take_operation(&mut rest)?;
         }
         if rest.len() != note_bytes {
-            return Err(RecordFault { what: "bytes behind the operations", found: rest.len() as u64 });
+            return Err(RecordFault { what: "bytes after the operations", found: rest.len() as u64 });
         }
         Ok(PayloadView { operations: &behind[..behind.len() - note_bytes], note: rest })
     }

@@ -6,12 +6,7 @@ use evenkeel_dynamodb::{ApiError, ErrorKind};
 use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
 
-pyo3::create_exception!(
-    _native,
-    Failure,
-    PyException,
-    "Code, text and, if there is one, the item of an error."
-);
+pyo3::create_exception!(_native, Failure, PyException, "An error's code, message and optional item.");
 
 const VALIDATION: &str = "ValidationException";
 

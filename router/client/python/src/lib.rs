@@ -57,7 +57,7 @@ impl Database {
             "PutItem" => writes::put(py, client, table, &keywords),
             "DeleteItem" => writes::delete(py, client, table, &keywords),
             "UpdateItem" => writes::update(py, client, table, &keywords),
-            other => Err(PyTypeError::new_err(format!("there is no operation {other}"))),
+            other => Err(PyTypeError::new_err(format!("unknown operation {other}"))),
         }
     }
 
@@ -81,7 +81,7 @@ impl Database {
         sort: Option<(String, String)>,
     ) -> PyResult<()> {
         let typed = |name: &str| {
-            let message = format!("the type of a key is S, N or B, not {name}");
+            let message = format!("a key type must be S, N or B, not {name}");
             KeyType::from_name(name).ok_or_else(|| refused(message))
         };
         let partition_type = typed(&partition.1)?;

@@ -82,7 +82,7 @@ impl Texts {
 fn page(keywords: &Keywords<'_>) -> PyResult<ReadPage> {
     let limit = keywords.number("Limit")?;
     if limit == Some(0) {
-        return Err(refused("Limit is at least 1"));
+        return Err(refused("Limit must be at least 1"));
     }
     let count_only = match keywords.text("Select")?.as_deref() {
         None | Some("ALL_ATTRIBUTES" | "SPECIFIC_ATTRIBUTES") => false,
@@ -135,7 +135,9 @@ pub fn scan<'py>(
     let segment = match (keywords.number("Segment")?, keywords.number("TotalSegments")?) {
         (None, None) => None,
         (Some(number), Some(total)) if number < total => Some(Segment { number, total }),
-        _ => return Err(refused("Segment and TotalSegments belong together, and the first segment is 0")),
+        _ => {
+            return Err(refused("Segment and TotalSegments must be given together, and segments start at 0"));
+        }
     };
     let placeholders = keywords.placeholders(texts.are_given())?;
     texts.parse(&mut page, &placeholders)?;

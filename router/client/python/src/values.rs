@@ -124,7 +124,7 @@ fn set(elements: Vec<AttributeValue>, way: &Way<'_>) -> PyResult<AttributeValue>
         _ => None,
     };
     made.ok_or_else(|| {
-        let rule = "a set holds strings, numbers or bytes, all of one kind, and at least one";
+        let rule = "a set must be non-empty and contain only strings, only numbers or only bytes";
         PyTypeError::new_err(format!("attribute {way}: {rule}"))
     })
 }

@@ -63,8 +63,8 @@ def test_what_cannot_be_stored_is_refused_with_a_reason():
     for value, kind, text in [
         (1.5, TypeError, "Decimal"),
         (object(), TypeError, "object"),
-        (set(), TypeError, "at least one"),
-        ({1, "a"}, TypeError, "one kind"),
+        (set(), TypeError, "non-empty"),
+        ({1, "a"}, TypeError, "only strings"),
         (deep, evenkeel.ClientError, "levels"),
         (10**200, evenkeel.ClientError, ""),
     ]:

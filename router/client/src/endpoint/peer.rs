@@ -52,9 +52,9 @@ pub(super) struct Answers {
 /// Why a lane is of no use any more.
 #[derive(Debug, thiserror::Error)]
 enum Broken {
-    #[error("the node allows no lanes")]
+    #[error("the node accepts no QUIC streams")]
     NotAllowed,
-    #[error("the node ended a lane")]
+    #[error("the node closed a QUIC stream")]
     Ended,
     #[error(transparent)]
     Malformed(#[from] FrameError),

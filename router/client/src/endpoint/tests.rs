@@ -160,7 +160,7 @@ async fn answers_count_that_come_before_the_end_of_their_lane() {
     send.write_all(&request(first.id(), b"last")).await.unwrap();
     send.finish().unwrap();
     assert_eq!(&first.await.unwrap().body[..], b"last");
-    assert_eq!(second.await.err(), Some(Lost("the node ended a lane".into())));
+    assert_eq!(second.await.err(), Some(Lost("the node closed a QUIC stream".into())));
     other.closed().await;
     assert_eq!(line.counters.connections_lost.get(), 1);
 }
@@ -213,6 +213,6 @@ fn nobody_waits_for_a_runtime_that_has_ended() {
     });
     drop(runtime);
     for line in lines {
-        assert_eq!(line.pending.wait().err(), Some(Lost("the client's runtime has ended".into())));
+        assert_eq!(line.pending.wait().err(), Some(Lost("the client's runtime has shut down".into())));
     }
 }

@@ -291,7 +291,7 @@ impl Turns {
 
 impl Drop for Turns {
     fn drop(&mut self) {
-        self.end_all("the client's runtime has ended");
+        self.end_all("the client's runtime has shut down");
     }
 }
 

@@ -43,7 +43,7 @@ impl fmt::Display for BatchFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {} writes failed", self.left.len(), self.done + self.left.len())?;
         match self.left.first() {
-            Some((place, error)) => write!(f, ", the first at place {place}: {error}"),
+            Some((place, error)) => write!(f, ", the first at index {place}: {error}"),
             None => Ok(()),
         }
     }
@@ -87,8 +87,7 @@ impl Batch {
                 && let Some((place, write)) = writes.next()
             {
                 if is_late {
-                    let message =
-                        "not begun, because an earlier write of the batch was out of time".to_owned();
+                    let message = "not attempted because an earlier write in the batch timed out".to_owned();
                     failure.left.push((place, Error::Expired { message }));
                     continue;
                 }

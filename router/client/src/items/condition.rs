@@ -138,7 +138,7 @@ impl AttributePath {
             }
             Ok(values) => {
                 let given = values.len();
-                self.refused(ItemFault::new(format!("{given} values are given, of {ONE_OF_MAX} at most")))
+                self.refused(ItemFault::new(format!("{given} values exceed the limit of {ONE_OF_MAX}")))
             }
             Err(fault) => self.refused(fault),
         }
@@ -160,7 +160,7 @@ impl AttributePath {
         match TYPES.contains(&name) {
             true => self.tested(name, Test::Type),
             false => {
-                self.refused(ItemFault::new(format!("{name:?} is none of the types {}", TYPES.join(", "))))
+                self.refused(ItemFault::new(format!("{name:?} is not one of the types {}", TYPES.join(", "))))
             }
         }
     }
@@ -267,7 +267,7 @@ impl From<Program> for Condition {
 fn bounded(program: Program) -> Result<Program, ItemFault> {
     match program.logic.len().max(program.tests.len()) {
         ..=OPERATORS_MAX => Ok(program),
-        _ => Err(ItemFault::new(format!("a condition has at most {OPERATORS_MAX} operators"))),
+        _ => Err(ItemFault::new(format!("a condition can have at most {OPERATORS_MAX} operators"))),
     }
 }
 
@@ -276,7 +276,7 @@ pub(super) fn check_program(program: Vec<u8>) -> Result<Vec<u8>, Error> {
     match program.len() {
         ..=PROGRAM_BYTES_MAX => Ok(program),
         bytes => Err(Error::invalid(format!(
-            "the values of a condition or an update take {bytes} bytes, of {PROGRAM_BYTES_MAX} at most"
+            "the values of a condition or update take {bytes} bytes; the limit is {PROGRAM_BYTES_MAX}"
         ))),
     }
 }
@@ -380,9 +380,9 @@ mod tests {
         let cases = [
             (tons.clone().equals(f64::NAN), "attribute cargo.tons[2]: The parameter cannot be converted"),
             (tons.clone().between(1, f64::INFINITY), "attribute cargo.tons[2]: The parameter"),
-            (tons.clone().one_of(many), "attribute cargo.tons[2]: 101 values are given, of 100 at most"),
-            (tons.has_type("TEXT"), "attribute cargo.tons[2]: \"TEXT\" is none of the types S, N"),
-            (Condition::from(Program::default()), "invalid program"),
+            (tons.clone().one_of(many), "attribute cargo.tons[2]: 101 values exceed the limit of 100"),
+            (tons.has_type("TEXT"), "attribute cargo.tons[2]: \"TEXT\" is not one of the types S, N"),
+            (Condition::from(Program::default()), "invalid compiled expression"),
         ];
         for (condition, expected) in cases {
             let refused = attribute("port").exists().and(!condition).encode().unwrap_err().to_string();
@@ -397,7 +397,7 @@ mod tests {
         };
         assert!(joined(OPERATORS_MAX / 2).encode().is_ok());
         let refused = joined(OPERATORS_MAX / 2 + 1).encode().unwrap_err().to_string();
-        assert_eq!(refused, "invalid request: a condition has at most 300 operators");
+        assert_eq!(refused, "invalid request: a condition can have at most 300 operators");
         assert!(joined(70_000).or(attribute("a").exists()).encode().is_err());
     }
 }

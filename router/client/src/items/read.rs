@@ -169,7 +169,9 @@ impl<'de> Deserializer<'de> for Value<'de> {
         match self {
             Value::Text(variant) => visitor.visit_enum(BorrowedStrDeserializer::new(variant)),
             Value::Map([entry]) => visitor.visit_enum(Variant(entry)),
-            _ => Err(ItemFault::new("a variant is a string, or a map with one entry of its name")),
+            _ => Err(ItemFault::new(
+                "an enum variant must be a string, or a map with its name as the only key",
+            )),
         }
     }
 

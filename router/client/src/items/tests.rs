@@ -177,7 +177,7 @@ fn what_does_not_fit_a_type_is_named() {
         ("/cargo/0/tons", json!(1.5), "cargo[0].tons", "invalid type: floating point `1.5`, expected u8"),
         ("/cargo/0", json!({ "tons": 1 }), "cargo[0].what", "missing"),
         ("/wind", json!("Hail"), "wind", "unknown variant `Hail`"),
-        ("/wind", json!(7), "wind", "a variant is a string, or a map with one entry"),
+        ("/wind", json!(7), "wind", "an enum variant must be a string, or a map with its name"),
         ("/wind", json!({ "Force": "x" }), "wind.Force", "invalid type: string"),
         ("/wind", json!({ "Gusts": [1, 2, 3] }), "wind.Gusts", "3 elements, where 2 are expected"),
     ];
@@ -208,22 +208,22 @@ fn what_cannot_be_stored_is_named() {
         (fault(&BTreeMap::from([("tons", u128::MAX)])), "attribute tons: Attempting to store more than 38"),
         (
             fault(&BTreeMap::from([("flags", Set([0u8; 0]))])),
-            "attribute flags: a set has at least one member",
+            "attribute flags: a set must have at least one member",
         ),
         (
             fault(&BTreeMap::from([("flags", Set((1, "a")))])),
-            "attribute flags: the members of a set are of one type",
+            "attribute flags: all members of a set must have the same type",
         ),
         (
             fault(&BTreeMap::from([("flags", Set([true]))])),
-            "attribute flags: a set holds strings, numbers or binaries",
+            "attribute flags: a set must contain strings, numbers or binaries",
         ),
         (
             fault(Attributes::from_iter([("ship", by_hand)])),
-            "attribute ship.flags[0]: a set has at least one member",
+            "attribute ship.flags[0]: a set must have at least one member",
         ),
-        (fault(&BTreeMap::from([((1, 2), 3)])), "entries are named by strings or numbers, not type L"),
-        (fault("Meteor"), "an item is a struct or a map, not a value of type S"),
+        (fault(&BTreeMap::from([((1, 2), 3)])), "map keys must be strings or numbers, not type L"),
+        (fault("Meteor"), "an item must be a struct or a map, not a value of type S"),
     ];
     for (fault, expected) in cases {
         assert!(fault.starts_with(expected), "{fault}");

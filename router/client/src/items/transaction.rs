@@ -169,7 +169,7 @@ impl Transaction {
             Transacted::Done { .. } | Transacted::Before => Ok(()),
             Transacted::InProgress => Err(in_conflict().into()),
             Transacted::OtherRequest => {
-                Err(Error::invalid("a transaction of this name had other actions").into())
+                Err(Error::invalid("this idempotency token was already used with different actions").into())
             }
             Transacted::Cancelled(reasons) => {
                 let refused = reasons.into_iter().map(error_of).enumerate();
@@ -244,7 +244,7 @@ fn error_of(reason: TransactReason) -> Option<Error> {
         ReasonCode::Conflict => in_conflict(),
         ReasonCode::Invalid => Error::Invalid { message },
         ReasonCode::CollectionFull => {
-            Error::CollectionFull { message: "there is too much data with one partition key".to_owned() }
+            Error::CollectionFull { message: "the item collection size limit is exceeded".to_owned() }
         }
         ReasonCode::EmptyIndexKey => Error::IndexKey { message },
     })

@@ -111,7 +111,7 @@ impl Changes {
     }
 
     fn take_from(&mut self, path: AttributePath, set: impl ToValue) {
-        let set = only(set, &["SS", "NS", "BS"], "only a set can be taken from a set");
+        let set = only(set, &["SS", "NS", "BS"], "only a set can be deleted from a set");
         self.change(path, set, |_, path, set| Action::Delete(path, set));
     }
 
@@ -207,16 +207,14 @@ impl Changes {
         targets.sort_unstable();
         if let Some(pair) = targets.windows(2).find(|pair| pair[1].steps().starts_with(pair[0].steps())) {
             let [one, two] = [pair[0], pair[1]].map(shown);
-            return Err(Error::invalid(format!(
-                "an update changes a value once, but {one} and {two} overlap"
-            )));
+            return Err(Error::invalid(format!("update paths {one} and {two} overlap")));
         }
         check_program(self.program.encode())
     }
 }
 
 fn too_many() -> ItemFault {
-    ItemFault::new(format!("an update makes at most {CHANGES_MAX} changes"))
+    ItemFault::new(format!("an update can have at most {CHANGES_MAX} actions"))
 }
 
 /// The value, if it is of one of these types.
@@ -335,7 +333,7 @@ mod tests {
         let cargo = || attribute("cargo");
         let cases = [
             (made(|all| all.set("port".into(), "Oslo")), "attribute port is part of the key"),
-            (made(|all| all.set("".into(), 1)), "the name of an attribute has 1 to 65535 bytes"),
+            (made(|all| all.set("".into(), 1)), "an attribute name must have 1 to 65535 bytes"),
             (made(|all| all.set(cargo().entry("tons"), f64::NAN)), "attribute cargo.tons: The parameter"),
             (
                 made(|all| all.add("ship".into(), "x")),
@@ -343,7 +341,7 @@ mod tests {
             ),
             (
                 made(|all| all.take_from("ship".into(), 1)),
-                "attribute ship: only a set can be taken from a set",
+                "attribute ship: only a set can be deleted from a set",
             ),
             (made(|all| all.append("ship".into(), "x")), "attribute ship: only a list can be appended"),
             (
@@ -352,17 +350,17 @@ mod tests {
                     all.set("ship".into(), 1);
                     all.set(cargo(), 1);
                 }),
-                "an update changes a value once, but cargo and cargo.tons overlap",
+                "update paths cargo and cargo.tons overlap",
             ),
             (
                 made(|all| (0..=CHANGES_MAX).for_each(|n| all.set(cargo().element(n as u32), 1))),
-                "at most 2048 changes",
+                "at most 2048 actions",
             ),
             (
                 made(|all| {
                     all.join(Update { operands: vec![], actions: vec![Action::Set(Path::attribute("a"), 0)] })
                 }),
-                "invalid program",
+                "invalid compiled expression",
             ),
         ];
         for (changes, expected) in cases {

@@ -144,7 +144,7 @@ fn entries_in_order(entries: Vec<Attribute>) -> Result<Vec<Attribute>, ItemFault
 
 fn set<T: Ord>(mut members: Vec<T>) -> Result<Vec<T>, ItemFault> {
     if members.is_empty() {
-        return Err(ItemFault::new("a set has at least one member; leave out the attribute instead"));
+        return Err(ItemFault::new("a set must have at least one member; omit the attribute instead"));
     }
     members.sort_unstable();
     members.dedup();
@@ -155,7 +155,7 @@ fn set<T: Ord>(mut members: Vec<T>) -> Result<Vec<T>, ItemFault> {
 pub(super) fn set_of(list: AttributeValue) -> Made {
     let AttributeValue::L(elements) = list else {
         return Err(ItemFault::new(format!(
-            "a set is made of a list, not of a value of type {}",
+            "a set must be built from a list, not from a value of type {}",
             list.type_name()
         )));
     };
@@ -168,7 +168,7 @@ pub(super) fn set_of(list: AttributeValue) -> Made {
             other => {
                 let found = other.type_name();
                 return Err(ItemFault::new(format!(
-                    "a set holds strings, numbers or binaries, not type {found}"
+                    "a set must contain strings, numbers or binaries, not type {found}"
                 )));
             }
         }
@@ -177,7 +177,7 @@ pub(super) fn set_of(list: AttributeValue) -> Made {
         (_, true, true) => set(texts).map(AttributeValue::Ss),
         (true, false, true) => set(numbers).map(AttributeValue::Ns),
         (true, true, false) => set(blobs).map(AttributeValue::Bs),
-        _ => Err(ItemFault::new("the members of a set are of one type")),
+        _ => Err(ItemFault::new("all members of a set must have the same type")),
     }
 }
 
@@ -193,7 +193,7 @@ impl<T: Serialize + ?Sized> ToItem for &T {
             AttributeValue::M(entries) => Ok(Attributes::new(entries)),
             other => {
                 let found = other.type_name();
-                Err(ItemFault::new(format!("an item is a struct or a map, not a value of type {found}")))
+                Err(ItemFault::new(format!("an item must be a struct or a map, not a value of type {found}")))
             }
         }
     }

@@ -283,9 +283,7 @@ impl SerializeMap for MapWriter {
             AttributeValue::N(number) => number.to_string(),
             other => {
                 let found = other.type_name();
-                return Err(ItemFault::new(format!(
-                    "entries are named by strings or numbers, not type {found}"
-                )));
+                return Err(ItemFault::new(format!("map keys must be strings or numbers, not type {found}")));
             }
         };
         Ok(())

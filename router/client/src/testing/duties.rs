@@ -84,8 +84,7 @@ impl Arrived {
 
     pub(super) fn weigh_collection(&self) -> Answer {
         let asked = decode::<WeighCollection>(self.frame()).map_err(invalid)?;
-        let collection =
-            collection_of(&asked.key).ok_or_else(|| invalid("that is not the key of an item"))?;
+        let collection = collection_of(&asked.key).ok_or_else(|| invalid("invalid item key"))?;
         let named = ((&asked.partition).into(), (&asked.generation).into());
         self.on_partition(named, true, |partition| {
             let own = partition.items.iter().filter(|(key, _)| key.starts_with(collection));

@@ -70,7 +70,7 @@ impl Arrived {
     }
 
     fn refuse(&self, code: RefusalCode) {
-        self.send(self.reply(&Refusal::new(code, "the test wants it so")));
+        self.send(self.reply(&Refusal::new(code, "failure injected by the test")));
     }
 
     /// Answers the request, unless it is to fail.

@@ -82,10 +82,10 @@ impl Arrived {
             Some(Kind::Finish) => self.finish(),
             Some(Kind::GetTogether) => self.get_together(),
             Some(kind) => {
-                let message = format!("a cluster in memory carries out no {kind:?}");
+                let message = format!("the in-memory cluster does not support {kind:?}");
                 Err(Refusal::new(RefusalCode::Unsupported, message))
             }
-            None => Err(Refusal::new(RefusalCode::Unsupported, "nobody knows this kind of request")),
+            None => Err(Refusal::new(RefusalCode::Unsupported, "unknown request kind")),
         };
         Some(answer.unwrap_or_else(|refusal| self.reply(&refusal)))
     }
@@ -93,7 +93,7 @@ impl Arrived {
     fn hello(&self) -> Answer {
         let hello = decode::<Hello>(self.frame()).map_err(invalid)?;
         if hello.cluster.as_ref().is_some_and(|wanted| u128::from(wanted.0) != CLUSTER.0) {
-            let message = format!("this is the cluster in memory, {CLUSTER}, and another one is wanted");
+            let message = format!("cluster id mismatch: this is the in-memory cluster {CLUSTER}");
             return Err(Refusal::new(RefusalCode::Mismatch, message));
         }
         let (version, nodes) = {
@@ -191,7 +191,7 @@ impl Arrived {
                 return Ok(self.written(done));
             }
             if partition.is_locked(key) {
-                let message = "a transaction is under way for the item";
+                let message = "a transaction is in progress for the item";
                 return Err(Refusal::new(RefusalCode::Conflict, message));
             }
             let before = partition.items.get(key);

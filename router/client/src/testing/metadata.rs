@@ -23,7 +23,9 @@ impl Arrived {
         let asked = decode::<LookUps>(self.frame()).map_err(invalid)?;
         let count = asked.asked.len();
         if count > LOOK_UPS_MAX {
-            return Err(invalid(format_args!("{count} look-ups at once; {LOOK_UPS_MAX} are allowed")));
+            return Err(invalid(format_args!(
+                "{count} lookups in one message exceed the limit of {LOOK_UPS_MAX}"
+            )));
         }
         let mut data = lock(&self.state().data);
         if !data.servers.contains(&self.node()) {

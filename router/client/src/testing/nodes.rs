@@ -169,7 +169,7 @@ impl Arrived {
 
     /// Ends the connection on which the request came.
     pub fn close_connection(&self) {
-        self.lane.connection.close(0u32.into(), b"told to");
+        self.lane.connection.close(0u32.into(), b"closed by the test");
     }
 
     /// Carries the request out and answers it.

@@ -26,7 +26,7 @@ impl Arrived {
         let (throughput, now_ms) = (throughput(&asked.billing), now_ms());
         let made = self.state().change(|data| {
             if data.table(&name).is_some() {
-                let message = format!("table {name} exists already");
+                let message = format!("table {name} already exists");
                 return Err(Refusal::new(RefusalCode::TableExists, message));
             }
             let mut table = TableRow {
@@ -111,7 +111,8 @@ fn table_name(name: &str) -> Result<String, Refusal> {
         return Ok(name.to_owned());
     }
     Err(invalid(format_args!(
-        "a table's name has {TABLE_NAME_BYTES_MIN} to {TABLE_NAME_BYTES_MAX} of a-z, A-Z, 0-9, _, . and -"
+        "a table name must have {TABLE_NAME_BYTES_MIN} to {TABLE_NAME_BYTES_MAX} characters from a-z, A-Z, \
+         0-9, _, . and -"
     )))
 }
 
@@ -123,7 +124,7 @@ fn schema(asked: &ArchivedCreateTable) -> Result<KeySchema, Refusal> {
                 Ok(KeyAttribute { name, key_type: KeyType::from(&archived.key_type) })
             }
             _ => Err(invalid(format_args!(
-                "the name of a key attribute has 1 to {KEY_ATTRIBUTE_NAME_BYTES_MAX} bytes"
+                "a key attribute name must have 1 to {KEY_ATTRIBUTE_NAME_BYTES_MAX} bytes"
             ))),
         }
     };

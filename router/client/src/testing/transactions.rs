@@ -75,7 +75,7 @@ impl Arrived {
         let named = ((&asked.partition).into(), (&asked.generation).into());
         self.on_partition(named, true, |partition| {
             if asked.keys.iter().any(|key| partition.is_locked(key)) {
-                return Err(Refusal::new(RefusalCode::Conflict, "a transaction is under way"));
+                return Err(Refusal::new(RefusalCode::Conflict, "a transaction is in progress"));
             }
             // Any write of the partition counts as one of the item, so that two equal rounds are sure to be steady.
             let version = partition.written.0;

@@ -45,7 +45,7 @@ async fn another_cluster_is_refused() {
     Client::connect(config.clone()).await.unwrap();
     config.cluster = Some(ClusterId(1));
     let error = Client::connect(config).await.err().unwrap();
-    assert!(error.to_string().contains("another one is wanted"), "{error}");
+    assert!(error.to_string().contains("cluster id mismatch"), "{error}");
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ fn put(client: &Client, table: &str) -> Transaction {
 }
 
 async fn is_mismatch(transaction: Transaction) -> bool {
-    transaction.await.is_err_and(|error| error.to_string().contains("had other actions"))
+    transaction.await.is_err_and(|error| error.to_string().contains("used with different actions"))
 }
 
 /// Two tables, so that no partition sees both uses of a token.

@@ -49,7 +49,7 @@ impl ArchiveSection {
     pub fn check(&self) -> Result<(), ConfigError> {
         match &self.buckets {
             Some(buckets) if !buckets.contains(BUCKET) => {
-                Err(fault("archive.buckets", "must have {bucket} where the name of the bucket belongs"))
+                Err(fault("archive.buckets", "must contain the placeholder {bucket}"))
             }
             _ => Ok(()),
         }

@@ -81,8 +81,8 @@ pub(super) async fn before_deletion(call: &Call<'_>, archive: &Archive, table: &
     let name = format!("{table}$DeletedTableBackup");
     make(call, archive, table, name, BackupKind::System).await.map(drop).map_err(|error| {
         let text = format!(
-            "The table cannot be backed up before it is deleted ({}); try again later, or switch its recovery off to delete it \
-             without one",
+            "The table cannot be backed up before it is deleted ({}); try again later, or disable \
+             point-in-time recovery to delete it without a backup",
             error.message
         );
         ApiError { cause: error.cause, ..ApiError::new(ErrorKind::ServiceUnavailable, text) }
@@ -98,7 +98,7 @@ pub(super) struct Kept {
 impl Kept {
     fn read(object: &[u8]) -> Result<Kept, ApiError> {
         let unreadable = |error: RowError| {
-            let text = "The backup cannot be read: it is damaged, or a later version has made it";
+            let text = "The backup cannot be read: it is corrupt, or was created by a later version";
             ApiError::new(ErrorKind::InternalServerError, text).because(error.to_string())
         };
         let backup = Backup::decode(object).map_err(unreadable)?;

@@ -9,8 +9,8 @@ use evenkeel_dynamodb::{ApiError, ErrorKind};
 /// PutResourcePolicy: refused, unless the router's configuration accepts settings without effect.
 pub async fn put(call: &Call<'_>) -> Result<Answer, ApiError> {
     if !call.accept_without_effect {
-        let text = "The operation PutResourcePolicy is not supported yet: a policy would protect nothing. \
-                    A router whose file says accept_without_effect = true takes it all the same";
+        let text = "The operation PutResourcePolicy is not supported yet: policies are not enforced. Set \
+             accept_without_effect = true in the router's configuration to accept it anyway";
         return Err(ApiError::new(ErrorKind::UnknownOperation, text));
     }
     let request = call.read(PolicyOfTable::parse_put).await?;

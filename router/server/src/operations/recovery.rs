@@ -110,8 +110,7 @@ pub(super) fn backing_up(table: &str, error: Error) -> ApiError {
             ApiError::new(ErrorKind::TableInUse, format!("Table is being created or deleted: {table}"))
         }
         Error::Internal { message } => {
-            unavailable("not all nodes of the cluster keep an archive; `evenkeel status` says more")
-                .because(message)
+            unavailable("archiving is not enabled on all nodes; see `evenkeel status`").because(message)
         }
         other => api_error(other),
     }

@@ -66,7 +66,7 @@ fn restorable(backups: &ContinuousBackups, table: &str, at_ms: i64) -> Result<Ti
     let refused = |text: String| Err(ApiError::new(ErrorKind::InvalidRestoreTime, text));
     let Some((earliest_ms, latest_ms)) = backups.window else {
         return refused(format!(
-            "Table '{table}' cannot be restored to a time yet: its first backup is still being made"
+            "Table '{table}' cannot be restored to a point in time yet: its first backup is still in progress"
         ));
     };
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
@@ -182,6 +182,6 @@ mod tests {
         }
         assert!(refused(&backups, 20_001).contains("is in a gap of the backups of table 'ships'"));
         let begun = ContinuousBackups { window: None, ..backups };
-        assert!(refused(&begun, 10_000).contains("its first backup is still being made"));
+        assert!(refused(&begun, 10_000).contains("its first backup is still in progress"));
     }
 }

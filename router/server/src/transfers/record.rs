@@ -57,7 +57,7 @@ impl Record {
         let is_lost = told_ms + (SILENCE_MAX.as_millis() as u64) < now_ms;
         let status = status_of(kind);
         if is_lost && description.get(status).is_some_and(|status| status == "IN_PROGRESS") {
-            let text = "The router that ran it is gone; begin it again";
+            let text = "The router running the job was lost; start the job again";
             let ended = [
                 (status, json!("FAILED")),
                 ("EndTime", json!(told_ms as f64 / 1000.0)),
@@ -113,7 +113,7 @@ impl<'a> Jobs<'a> {
                 let record = Record::decode(&object);
                 if record.is_none() {
                     // It hides no others.
-                    tracing::warn!(name, "what is known of an export or import cannot be read");
+                    tracing::warn!(name, "cannot decode an export or import record");
                 }
                 Ok(record)
             }
@@ -169,8 +169,8 @@ impl<'a> Jobs<'a> {
         let Some(record) = found.into_iter().next() else { return Ok(None) };
         if record.asked != *asked {
             let (kind, text) = match self.kind {
-                JobKind::Export => (ErrorKind::ExportConflict, "Another export was asked for"),
-                JobKind::Import => (ErrorKind::ImportConflict, "Another import was asked for"),
+                JobKind::Export => (ErrorKind::ExportConflict, "A different export was requested"),
+                JobKind::Import => (ErrorKind::ImportConflict, "A different import was requested"),
             };
             return Err(ApiError::new(kind, format!("{text} with this ClientToken")));
         }

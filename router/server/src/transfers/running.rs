@@ -88,7 +88,7 @@ pub async fn begin<S: State>(
     work: impl AsyncFnOnce(&Running<S>) -> Result<(), Failure> + Send + 'static,
 ) -> Result<Asked, ApiError> {
     let fault = |error: String| {
-        ApiError::new(ErrorKind::InternalServerError, "The router cannot begin it").because(error)
+        ApiError::new(ErrorKind::InternalServerError, "The router cannot start the job").because(error)
     };
     // Connections belong to the thread that has made them.
     let own = archive.another().map_err(|error| fault(error.to_string()))?;
@@ -128,18 +128,18 @@ impl<S: State> Running<S> {
             Some(done) => done.err(),
             None => Some(Failure {
                 failure_code: "RouterGone",
-                failure_message: "The router that ran it was stopped; begin it again".to_owned(),
+                failure_message: "The router running the job was stopped; start the job again".to_owned(),
             }),
         };
         match &failure {
-            None => tracing::info!(name, "a transfer is done"),
+            None => tracing::info!(name, "export or import completed"),
             Some(Failure { failure_code, failure_message }) => {
-                tracing::warn!(name, code = failure_code, "a transfer has failed: {failure_message}");
+                tracing::warn!(name, code = failure_code, "export or import failed: {failure_message}");
             }
         }
         self.state.borrow_mut().end(Moment(now_ms()), failure);
         if let Err(error) = self.tell(&store, &name).await {
-            tracing::warn!(name, "the end of a transfer is not written down: {error}");
+            tracing::warn!(name, "cannot record the result of an export or import: {error}");
         }
         // Another one will do it.
         let _ = jobs.tidy().await;

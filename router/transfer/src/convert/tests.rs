@@ -108,9 +108,9 @@ fn a_value_that_cannot_be_stored_is_refused_with_its_attribute_and_reason() {
         (Format::Dynamodb, r#"{"X":"a"}"#, "expected an object with one member"),
         (Format::Dynamodb, r#"{"N":1}"#, "the value of type N must be a string of digits"),
         (Format::Dynamodb, r#"{"NULL":false}"#, "the value of type NULL must be true"),
-        (Format::Dynamodb, r#"{"B":"%"}"#, "binary values are written in base64"),
-        (Format::Dynamodb, r#"{"SS":[]}"#, "a set has at least one member"),
-        (Format::Dynamodb, r#"{"NS":["1","1.0"]}"#, "a set has no member twice"),
+        (Format::Dynamodb, r#"{"B":"%"}"#, "binary values must be base64"),
+        (Format::Dynamodb, r#"{"SS":[]}"#, "a set must have at least one member"),
+        (Format::Dynamodb, r#"{"NS":["1","1.0"]}"#, "a set must not contain duplicates"),
         (Format::Dynamodb, r#"{"NS":[1]}"#, "the value of type NS must be"),
     ];
     for (format, json, reason) in cases {
@@ -131,7 +131,7 @@ fn a_line_that_is_no_object_says_so() {
     assert_eq!(error("pk,sk"), "malformed JSON: expected value at column 1");
     assert_eq!(error("[1]"), "the line is not a JSON object");
     assert_eq!(error(r#"{"pk":"a"} {"pk":"b"}"#), "malformed JSON: trailing characters at column 12");
-    assert_eq!(error(r#"{"pk":"a","":1}"#), r#"attribute "": an attribute name has 1 to 65535 bytes"#);
+    assert_eq!(error(r#"{"pk":"a","":1}"#), r#"attribute "": an attribute name must have 1 to 65535 bytes"#);
 }
 
 #[test]
@@ -141,11 +141,11 @@ fn key_attributes_must_be_there_with_their_type_and_size() {
     let cases = [
         (r#"{"sk":1}"#.to_owned(), r#"key attribute "pk" is missing"#),
         (r#"{"pk":"a"}"#.to_owned(), r#"key attribute "sk" is missing"#),
-        (r#"{"pk":"a","sk":"1"}"#.to_owned(), r#"key attribute "sk" has type S, the table wants N"#),
-        (r#"{"pk":"","sk":1}"#.to_owned(), r#"key attribute "pk" has 0 bytes, allowed are 1 to 2048"#),
+        (r#"{"pk":"a","sk":"1"}"#.to_owned(), r#"key attribute "sk" has type S, but the table requires N"#),
+        (r#"{"pk":"","sk":1}"#.to_owned(), r#"key attribute "pk" has 0 bytes; it must have 1 to 2048"#),
         (
             format!(r#"{{"pk":"{long}","sk":1}}"#),
-            r#"key attribute "pk" has 2049 bytes, allowed are 1 to 2048"#,
+            r#"key attribute "pk" has 2049 bytes; it must have 1 to 2048"#,
         ),
     ];
     for (line, expected) in cases {

@@ -70,7 +70,9 @@ pub fn to_utf8(
 /// What to write instead.
 pub fn by_name(name: &str) -> Result<&'static Encoding, String> {
     let known = Encoding::for_label_no_replacement(name.as_bytes());
-    known.ok_or_else(|| "not known; examples are utf-8, utf-16le, windows-1252 and shift_jis".to_owned())
+    known.ok_or_else(|| {
+        "unknown encoding; examples are utf-8, utf-16le, windows-1252 and shift_jis".to_owned()
+    })
 }
 
 struct Decoded {

@@ -38,7 +38,7 @@ pub enum FolderError {
         exports: String,
     },
     /// It is not whole.
-    #[error("{} names {file}, which is not there; copy the whole export, with its data", manifest.display())]
+    #[error("{} lists {file}, which is missing; copy the whole export, with its data", manifest.display())]
     Missing {
         /// The manifest.
         manifest: PathBuf,
@@ -200,7 +200,7 @@ mod tests {
         }
         std::fs::remove_file(root.path().join(expected[0])).unwrap();
         let error = names(root.path(), "").unwrap_err();
-        assert!(error.contains("names 2.json.gz, which is not there"), "{error}");
+        assert!(error.contains("lists 2.json.gz, which is missing"), "{error}");
     }
 
     #[test]

@@ -88,11 +88,11 @@ fn a_row_that_is_no_item_is_named_with_its_line_and_the_others_are_read() {
     let expected = [
         (
             2,
-            r#"attribute "n": "one" is no number; write it as in 1234.5, without a unit or a separator of thousands"#,
+            r#"attribute "n": "one" is not a number; write it as in 1234.5, without a unit or thousands separator"#,
         ),
         (3, "the row has 2 cells, the header has 3"),
         (4, r#"key attribute "pk" is missing"#),
-        (5, "cell 4 stands under no name; name its column in the header, or remove it"),
+        (5, "cell 4 has no column name; name its column in the header, or remove it"),
         (8, r#"key attribute "n" is missing"#),
         (9, "a quote is opened here and not closed; close it, or double it if it belongs to the text"),
     ];
@@ -105,7 +105,7 @@ fn the_header_of_a_file_that_was_joined_to_another_is_no_item() {
     let text = "pk,n,v\na,1,x\npk,n,v\nb,2,y\n\u{feff}\"pk\",\"n\",\"v\"\nc,3,z\n";
     let lines: Vec<u64> = faults(text).into_iter().map(|(line, _)| line).collect();
     assert_eq!(lines, [3, 5]);
-    assert!(faults(text)[0].1.starts_with("the header stands here again"));
+    assert!(faults(text)[0].1.starts_with("this line repeats the header"));
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn a_header_that_cannot_be_used_is_refused_before_anything_is_read() {
         ("id;n\n1;2\n", None, &[], "names the key pk and n; the first is \"id;n\""),
         ("any text", None, &[], "neither JSON nor CSV"),
         ("{\"pk\":\"a\",\"n\":1}", Some(Notation::Csv), &[], "neither JSON nor CSV"),
-        ("pk,n,v,v\n", None, &[], "column \"v\" stands twice"),
+        ("pk,n,v,v\n", None, &[], "column \"v\" appears twice"),
         ("pk,n,price\n", None, &[column], "--column prise: the header has no such column"),
     ];
     for (text, notation, typed, expected) in cases {

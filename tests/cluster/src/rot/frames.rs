@@ -211,13 +211,13 @@ mod tests {
     #[test]
     fn a_node_that_passes_over_a_lost_frame_is_noticed() {
         let frame = |sequence| RottenFrame { sequence, segment: 1, wal: PathBuf::new() };
-        let one = "damage on the disk: segment-00000001 at offset 4096 is corrupt: frame 7 is lost node=2";
-        let more = "damage on the disk: segment-00000001 at offset 8192 is corrupt: frames 9 to 11 are lost";
-        let said = format!("node starts\n{one}\n{more}\n");
+        let one = "disk corruption: segment-00000001 at offset 4096 is corrupt: frame 7 is lost node=2";
+        let more = "disk corruption: segment-00000001 at offset 8192 is corrupt: frames 9 to 11 are lost";
+        let said = format!("node starting\n{one}\n{more}\n");
         let told: Vec<u64> = (1..=20).filter(|&sequence| frame(sequence).is_told(&said)).collect();
         assert_eq!(told, [7, 9, 10, 11]);
         // Why a log does not open names the first lost frame only, and others that are whole.
-        let refused = "segment-00000001 at offset 4096 is corrupt: expected frame 7, found nothing whole";
+        let refused = "segment-00000001 at offset 4096 is corrupt: expected frame 7, found no intact frame";
         assert!(!frame(7).is_told(refused) && !frame(7).is_told(""));
     }
 }

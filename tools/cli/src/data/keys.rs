@@ -99,8 +99,8 @@ pub mod tests {
         let refused = [
             (key(&one, "a", Some("b")), "table voyages has no sort key; give only the value of ship"),
             (key(&two, "5", None), "table voyages also has the sort key part"),
-            (key(&two, "five", Some("AAE=")), "key attribute id of type N: \"five\" is no number"),
-            (key(&two, "5", Some("?")), "key attribute part of type B: binary values are written in base64"),
+            (key(&two, "five", Some("AAE=")), "key attribute id of type N: \"five\" is not a number"),
+            (key(&two, "5", Some("?")), "key attribute part of type B: binary values must be base64"),
         ];
         for (key, expected) in refused {
             let error = key.unwrap_err();

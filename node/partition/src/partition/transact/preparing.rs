@@ -82,8 +82,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         sorted.sort_unstable();
         sorted.dedup();
         if sorted.len() != asked.actions.len() || !(1..=TRANSACTION_ITEMS_MAX).contains(&sorted.len()) {
-            let text =
-                format!("a transaction has 1 to {TRANSACTION_ITEMS_MAX} actions, each on another item");
+            let text = format!(
+                "a transaction must have 1 to {TRANSACTION_ITEMS_MAX} actions, each on a different item"
+            );
             return Err(ItemError::Malformed(text).into());
         }
         self.check_key(asked.actions[0].key)?;
