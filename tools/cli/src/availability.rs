@@ -130,7 +130,7 @@ impl Report {
             parts.push(format!("no requests recorded{wanted} in this period\n"));
         } else {
             let rows: Vec<_> = self.summary.lines.iter().map(row).collect();
-            parts.push(columns(["SCOPE", "READS", "WRITES", "LOST", "THROTTLED", "REPEATED"], &rows));
+            parts.push(columns(["SCOPE", "READS", "WRITES", "LOST", "THROTTLED", "RETRIED"], &rows));
         }
         let costly: Vec<_> = self.costly().map(|window| self.costly_row(window)).collect();
         if !costly.is_empty() {
@@ -322,7 +322,7 @@ mod tests {
         assert_eq!(
             report().text(),
             "2026-12-19 14:00 to 14:20 UTC\n\n\
-             SCOPE             READS  WRITES   LOST  THROTTLED  REPEATED\n\
+             SCOPE             READS  WRITES   LOST  THROTTLED  RETRIED\n\
              all applications  100 %  99.04 %  12    0          0.01 %\n\
              orders            100 %  99.04 %  12    0          0.01 %\n\
              canaries, zone a  100 %  99.04 %  12    0          0.01 %\n\n\

@@ -27,7 +27,7 @@ pub async fn said(words: &[String], input: Option<&Path>, within: Duration) -> R
     command.args(arguments).stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped());
     // Ctrl-C at the terminal is for this program, which lets a command come to its end.
     let child = command.process_group(0).kill_on_drop(true).spawn();
-    let mut child = child.map_err(|error| format!("cannot start {program}: {error}"))?;
+    let mut child = child.map_err(|error| format!("failed to start {program}: {error}"))?;
     let (output, errors) = (child.stdout.take(), child.stderr.take());
     let end = async { tokio::join!(text(output), text(errors), child.wait()) };
     let (printed, complained, status) =

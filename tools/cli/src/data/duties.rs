@@ -142,12 +142,13 @@ pub fn duties(global: &[GlobalIndex], local: &[LocalIndex]) -> Duties {
     Duties { global: global.to_vec(), local: numbered.collect(), ..Duties::default() }
 }
 
-fn status(index: &GlobalIndex) -> &'static str {
+/// The status as text, and as its JSON value, which must not change.
+fn status(index: &GlobalIndex) -> (&'static str, &'static str) {
     match index.status {
-        IndexStatus::Creating => "creating",
-        IndexStatus::Backfilling => "backfilling",
-        IndexStatus::Active => "active",
-        IndexStatus::Deleting => "deleting",
+        IndexStatus::Creating => ("creating", "being made"),
+        IndexStatus::Backfilling => ("backfilling", "being filled"),
+        IndexStatus::Active => ("active", "active"),
+        IndexStatus::Deleting => ("deleting", "being deleted"),
     }
 }
 
@@ -169,7 +170,7 @@ fn holds(projection: &Projection) -> String {
 pub fn described(duties: &Duties) -> Vec<[String; 2]> {
     let global = duties.global.iter().map(|index| {
         let keys = keys(index.key.partition.iter().chain(&index.key.sort));
-        let what = format!("{keys}; {}; {}", holds(&index.projection), status(index));
+        let what = format!("{keys}; {}; {}", holds(&index.projection), status(index).0);
         [format!("index {}", index.name), what]
     });
     let local = duties.local.iter().map(|index| {
@@ -191,7 +192,7 @@ pub fn as_json(duties: &Duties) -> [(&'static str, Value); 4] {
             "partition_key": index.key.partition.iter().map(key).collect::<Vec<_>>(),
             "sort_key": index.key.sort.iter().map(key).collect::<Vec<_>>(),
             "projection": index.projection.name(),
-            "status": status(index),
+            "status": status(index).1,
         })
     });
     let local = duties.local.iter().map(|index| {
@@ -234,6 +235,7 @@ mod tests {
         );
         assert_eq!(duties.local.iter().map(|index| index.id).collect::<Vec<_>>(), [1, 2]);
         let told: Value = as_json(&duties).into_iter().collect();
+        assert_eq!(told["indexes"][0]["status"], "being made");
         assert_eq!(told["indexes"][0]["sort_key"][0], json!({ "name": "day", "type": "N" }));
         assert_eq!((&told["stream"], &told["expires_by"]), (&json!("KEYS_ONLY"), &json!("until")));
     }
