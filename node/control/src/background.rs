@@ -4,9 +4,9 @@
 //! does it for all. Otherwise a hundred tables deleted while a node is away would mean a hundred tasks that search the
 //! catalogue.
 
-use super::{Control, Finished, StepError};
 use crate::catalogue::Reign;
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_A_PARTITION};
+use crate::{Control, Finished, StepError};
 use evenkeel_host::{Disk, Runtime};
 use std::cell::Cell;
 use std::future::poll_fn;

@@ -3,7 +3,9 @@
 //! Every write names the reign in which the rows it depends on were read. If another member has led in between, the
 //! write is refused.
 
-use super::ControlError;
+pub(crate) mod locks;
+
+use crate::ControlError;
 use crate::limits::{ROWS_AT_ONCE, TURN_PAUSE};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::{

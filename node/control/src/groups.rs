@@ -1,13 +1,16 @@
 //! Members of groups: made, completed and dropped as the catalogue says.
 
-use super::{Control, ControlError, StepError};
+pub(crate) mod reconfiguration;
+pub(crate) mod row_sync;
+
 use crate::catalogue::Reign;
-use crate::changes::waiting;
-use crate::follow::is_newer;
+use crate::groups::reconfiguration::waiting;
+use crate::groups::row_sync::is_newer;
 use crate::limits::{AWAY_LOOK_PAUSE, GROUPS_AT_ONCE};
 use crate::members::MemberState;
 use crate::orders;
 use crate::together::at_most;
+use crate::{Control, ControlError, StepError};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, MemberId, PartitionId, Place, Seat, encode_item};
@@ -249,7 +252,7 @@ pub(super) fn members_of(row: &Rc<PartitionRow>) -> impl Iterator<Item = (Rc<Par
 }
 
 /// The members that a group began with and still has. Only these are made from here: the leader of the group has each
-/// later one made, once ([`succession`](crate::succession)). If that one is gone from its shard, another one under its
+/// later one made, once ([`reconfiguration`](crate::agent::reconfiguration)). If that one is gone from its shard, another one under its
 /// number would know nothing of what it has promised, and the group might count it.
 fn founders_of(row: &Rc<PartitionRow>) -> impl Iterator<Item = (Rc<PartitionRow>, Seat)> + use<> {
     members_of(row).filter(|(row, one)| row.founders.contains(one))

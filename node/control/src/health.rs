@@ -3,6 +3,7 @@
 //! Each shard's [`Monitor`] samples its replicas and jobs once per second and adds the result to the shard's report. The
 //! catalogue's leader keeps the latest result of each shard, and the census of copies consults them.
 
+pub(crate) mod census;
 mod lag;
 mod monitor;
 mod reported;

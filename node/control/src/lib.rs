@@ -11,98 +11,77 @@
 //! CreateTable and DeleteTable answer when the work is done, or after a while if it takes longer; the work goes on
 //! then. A node that is away holds up neither.
 //!
-//! Partitions are split as their leaders wish (`wishes.rs`, `splitting.rs`).
+//! Partitions are split as their leaders wish (`splits/requests.rs`, `splits.rs`).
 //!
-//! A table can begin with content from an archive (`restoring.rs`). For that, and for backups, the archive has to have all
-//! its partitions as of one time (`cutting.rs`, `recovery.rs`).
+//! A table can begin with content from an archive (`restores.rs`). For that, and for backups, the archive has to have all
+//! its partitions as of one time (`backups/restore_points.rs`, `backups.rs`).
 //!
-//! What partitions do besides keeping items stands in the row of their table too (`duties.rs`). A global index is a hidden
-//! table, which is made, filled and deleted in steps (`indexes.rs`).
+//! What partitions do besides keeping items stands in the row of their table too (`tables/validation/features.rs`). A global index is a hidden
+//! table, which is made, filled and deleted in steps (`tables/indexes.rs`).
 //!
-//! Changes are made in turns (`turns.rs`), each within one reign. No turn is held while shards are told. If the control
+//! Changes are made in turns (`catalogue/locks.rs`), each within one reign. No turn is held while shards are told. If the control
 //! plane is down, reads and writes go on.
 //!
 //! This crate decides, and knows no socket: it reaches members on other shards by the trait [`Members`], those on its
 //! own shard by the functions of [`orders`], and has time and randomness from the `Runtime`.
 
-mod ailing;
+mod agent;
 mod background;
+mod backups;
 mod catalogue;
-mod changes;
-mod checks;
-mod cutting;
 mod drop_guard;
-mod duties;
-mod follow;
-mod founding;
 mod groups;
-mod healing;
 mod health;
-mod indexes;
 pub mod joining;
-mod ledger;
 mod limits;
-mod lives;
 mod members;
 pub mod metadata;
-mod missing;
 pub mod mistakes;
 mod nodes;
 pub mod orders;
 pub mod placement;
-mod recovery;
 mod registry;
-mod rejoin;
-mod removal;
+mod repair;
 pub mod reporting;
-mod reports;
-mod restoring;
+mod restores;
 mod resume;
-mod settings;
-mod splitting;
-mod stand_in;
-mod status;
-mod strangers;
-mod succession;
-mod survey;
+mod splits;
 mod tables;
 mod together;
-mod turns;
 mod users;
-mod wishes;
 
+pub use agent::log_replicas::stand_in_for_failed;
+pub use agent::orphans::see_to_strangers;
+pub use agent::reconfiguration::{Succession, Unfinished};
 pub use drop_guard::DropGuard;
+pub use health::census::Overview;
 pub use health::{Monitor, Sample};
 pub use limits::NODE_DOWN_AFTER;
 pub use members::{CallError, MemberState, Members, Reply};
 pub use nodes::Nodes;
-pub use reports::{KnownNode, Reports};
-pub use stand_in::stand_in_for_failed;
-pub use status::Overview;
-pub use strangers::see_to_strangers;
-pub use succession::{Succession, Unfinished};
+pub use registry::reports::{KnownNode, Reports};
 
 use background::Chore;
+use backups::Recoveries;
+use catalogue::locks::Turns;
 use catalogue::{Catalogue, Reign};
-use changes::Changes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::TableStatus;
 use evenkeel_model::{ClusterId, NodeId, PartitionId, Place, TableId};
 use evenkeel_partition::{CreateError, Partition, ReadError, Shard, WriteError};
+use groups::reconfiguration::Changes;
 use health::Reported;
+use health::census::Counted;
 use limits::{MEMBERS_AT_ONCE, RETRY_PAUSE, TABLES_AT_ONCE};
-use recovery::Recoveries;
-use rejoin::Rejoining;
-use restoring::Restores;
-use splitting::Splits;
-use status::Counted;
+use registry::rejoin::Rejoining;
+use repair::survey::Survey;
+use restores::Restores;
+use splits::Splits;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use std::time::Duration;
-use survey::Survey;
 use tokio::sync::{Semaphore, oneshot};
-use turns::Turns;
 
 /// Why a table was not created, changed or deleted.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -1,7 +1,7 @@
 //! What a shard does about its members when the control plane says so, from here or from another shard.
 
+use crate::agent::reconfiguration::Unfinished;
 use crate::members::MemberState;
-use crate::succession::Unfinished;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
 use evenkeel_model::{Generation, ItemView, PartitionId, Seat, Slot, encode_item};

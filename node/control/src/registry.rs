@@ -1,11 +1,15 @@
 //! The register of nodes: a node announces itself and is known by its disk. Also lets a node take another's place.
 
-use super::{Control, ControlError, StepError};
+pub(crate) mod lifecycle;
+pub(crate) mod rejoin;
+pub(crate) mod reports;
+
 use crate::catalogue::Reign;
 use crate::limits::GROUPS_AT_ONCE;
 use crate::placement::{NodeView, ShardLoad};
-use crate::reports::address_of;
+use crate::registry::reports::address_of;
 use crate::together::at_most;
+use crate::{Control, ControlError, StepError};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::{NodeRow, PartitionRow};
 use evenkeel_model::{NodeId, NodeLife, PartitionId, Place, ShardId};

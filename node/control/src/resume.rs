@@ -1,8 +1,8 @@
 //! What a member does first when it comes to lead the catalogue.
 
-use super::{Control, ControlError};
-use crate::indexes::has_index_under_way;
-use crate::reports::address_of;
+use crate::registry::reports::address_of;
+use crate::tables::indexes::has_index_under_way;
+use crate::{Control, ControlError};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::duties::Role;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};

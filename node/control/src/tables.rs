@@ -3,13 +3,21 @@
 //! The hidden tables of global indexes come and go with their table: rows of all of them are written at once, and of these
 //! tables the one that users see is opened last and deleted last.
 
-use super::{Control, ControlError, Finished, StepError};
+pub(crate) mod deletion;
+pub(crate) mod features;
+pub(crate) mod indexes;
+pub(crate) mod layout;
+pub(crate) mod ledger;
+pub(crate) mod settings;
+pub(crate) mod validation;
+
 use crate::catalogue::Reign;
-use crate::checks::{check_tags, read_schema, table_name, throughput};
-use crate::duties::Throughputs;
-use crate::indexes::has_index_under_way;
-use crate::restoring::Content;
+use crate::restores::Content;
+use crate::tables::features::Throughputs;
+use crate::tables::indexes::has_index_under_way;
+use crate::tables::validation::{check_tags, read_schema, table_name, throughput};
 use crate::together::all;
+use crate::{Control, ControlError, Finished, StepError};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::duties::{IndexStatus, index_table};
 use evenkeel_model::catalogue::{

@@ -2,7 +2,7 @@
 //!
 //! It stores only sealed secrets, and has no means to open them.
 
-use super::{Control, ControlError};
+use crate::{Control, ControlError};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::{
     ACCESS_KEY_ID_BYTES_MAX, ACCESS_KEYS_MAX, AccessKeyRow, Rights, SEALED_SECRET_BYTES_MAX, UserRow,

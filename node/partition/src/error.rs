@@ -1,6 +1,6 @@
 //! What can go wrong with a partition, and whose fault it was.
 
-use crate::place::Membership;
+use crate::format::membership::Membership;
 use evenkeel_expression::UpdateError;
 use evenkeel_model::catalogue::RowError;
 use evenkeel_model::index::IndexFault;

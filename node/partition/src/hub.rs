@@ -2,23 +2,32 @@
 //!
 //! Cores are numbered as groups name them. It knows groups only by their ids.
 
-use crate::absent_keys::AbsentKeys;
-use crate::alarms::Alarms;
-use crate::clocks::Clocks;
-use crate::compare::Difference;
-use crate::elections::{Elections, Seeker};
-use crate::errands::Errands;
-use crate::families::Families;
-use crate::group::{Notices, Turns};
+pub(crate) mod alarms;
+pub(crate) mod clocks;
+pub(crate) mod elections;
+pub(crate) mod failure_detector;
+pub(crate) mod roster;
+pub(crate) mod suspects;
+pub(crate) mod witness;
+pub(crate) mod work_queue;
+
 use crate::health::Health;
+use crate::hub::alarms::Alarms;
+use crate::hub::clocks::Clocks;
+use crate::hub::elections::{Elections, Seeker};
+use crate::hub::failure_detector::Pulses;
+use crate::hub::roster::{Roster, common};
+use crate::hub::witness::{LogWord, Witness};
+use crate::hub::work_queue::Errands;
 use crate::message::{CoreMessage, GroupMessage, Outbox};
 use crate::mistakes;
-use crate::pace::Pace;
-use crate::pulse::Pulses;
-use crate::referee::{Agreements, Referee};
-use crate::roster::{Roster, common};
+use crate::replication::{Notices, Turns};
+use crate::scrub::Difference;
+use crate::scrub::referee::{Agreements, Referee};
 use crate::sessions::OUTCOMES_BYTES_MAX;
-use crate::witness::{LogWord, Witness};
+use crate::snapshot::limits::Pace;
+use crate::split::lineage::Families;
+use crate::transactions::absent_keys::AbsentKeys;
 use evenkeel_host::Runtime;
 use evenkeel_model::{NodeId, PartitionId, Place};
 use evenkeel_paxos::{Grant, Settings, Support, SupportSettings, Supports, Time};

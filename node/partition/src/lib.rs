@@ -18,59 +18,32 @@
 //! its own and knows nothing of sockets or of how messages become bytes; time and randomness come from the `Runtime`,
 //! messages leave by an [`Outbox`].
 
-mod absent_keys;
-mod alarms;
-mod backlog;
-mod broken;
-mod bytes;
-mod clocks;
-mod compare;
-mod copy;
-mod elections;
-mod errands;
+mod changelog;
 mod error;
-mod failing;
-mod families;
-mod founding;
-mod group;
-mod halves;
+mod format;
 mod health;
 mod hub;
-mod journal;
-mod kept;
-mod latch;
-mod load;
-mod mark;
-mod mend;
 mod message;
 pub mod mistakes;
-mod note;
-mod pace;
 mod partition;
-mod place;
-mod pulse;
-mod quarantine;
-mod referee;
-mod roster;
+mod replication;
+mod scrub;
 mod sessions;
 mod settings;
 mod shard;
 mod snapshot;
 mod split;
-mod successor;
-mod suspects;
-mod taking_up;
-mod witness;
+mod transactions;
+mod ttl;
 
-pub use broken::BrokenCopy;
-pub use compare::{Comparison, Difference};
 pub use error::{CreateError, OpenError, ReadError, RecoverError, Redirect, Stopped, WriteError};
 pub use evenkeel_storage::attributed;
-pub use failing::Failing;
+pub use format::features::decided_in;
+pub use format::membership::Membership;
 pub use health::{FollowerProgress, Health, Job, JobFailure, ReplicaHealth, Retry};
 pub use hub::CoreConfig;
-pub use kept::decided_in;
-pub use load::DiskUse;
+pub use hub::roster::LedNews;
+pub use hub::witness::LogWord;
 pub use message::{Body, CoreMessage, GroupMessage, Marked, Outbox, Piece, SnapshotEnd};
 pub use partition::{
     Action, Batch, Change, ChangePage, Counts, Due, FaultKind, FeedReport, Finding, Outcome, Page, Partition,
@@ -78,10 +51,11 @@ pub use partition::{
     Written,
 };
 pub use partition::{Fate, PreparedItem};
-pub use place::Membership;
-pub use referee::{Agreed, Answer, Referee};
-pub use roster::LedNews;
+pub use scrub::referee::{Agreed, Answer, Referee};
+pub use scrub::{Comparison, Difference};
 pub use sessions::{OUTCOMES_BYTES_MAX, OUTCOMES_KEPT_NS, RequestToken};
 pub use shard::Shard;
+pub use shard::broken::BrokenCopy;
+pub use shard::failures::Failing;
+pub use shard::load::DiskUse;
 pub use split::{halves_of, row_of};
-pub use witness::LogWord;

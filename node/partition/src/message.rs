@@ -3,8 +3,8 @@
 //! An [`Outbox`] turns them into bytes and delivers them. They may be lost, repeated and reordered; the receiver checks
 //! what they carry.
 
-use crate::place::Membership;
-use crate::witness::LogWord;
+use crate::format::membership::Membership;
+use crate::hub::witness::LogWord;
 use evenkeel_model::{Generation, PartitionId, Place, Slot, Timestamp};
 use evenkeel_paxos::{Anchor, MemberId, Message, Support, Vote};
 use evenkeel_storage::space::{PageKind, PageReference, RootReference};

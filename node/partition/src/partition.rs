@@ -1,60 +1,47 @@
 //! One member of one partition's group: what it is, its state, and who waits for what.
 //!
-//! `write.rs` is its write path, `read.rs` its read path; what consensus asks is done in `group.rs`.
+//! `write.rs` is its write path, `read.rs` its read path; what consensus asks is done in `replication.rs`.
 
-mod consequences;
-mod cursors;
-mod due;
-mod entry_size;
-mod feed;
-mod heads;
-mod lag;
-mod life;
-mod local;
-mod locks;
-mod making;
-mod many;
-mod members;
-mod moment;
-mod noted;
-mod pages;
-mod prepared;
-mod progress;
-mod read;
-mod reign;
-mod splitting;
-mod tended;
-mod together;
-mod transact;
-mod ttl_backfill;
-mod waiters;
-mod walks;
-mod work;
-mod write;
+pub(crate) mod batch;
+pub(crate) mod closed_time;
+pub(crate) mod encoding;
+pub(crate) mod entry_size;
+pub(crate) mod key_watch;
+pub(crate) mod latch;
+pub(crate) mod lifecycle;
+pub(crate) mod local_index;
+pub(crate) mod multi_write;
+pub(crate) mod read;
+pub(crate) mod reign;
+pub(crate) mod scan;
+pub(crate) mod waiters;
+pub(crate) mod write;
 
-pub use cursors::Batch;
-pub use due::{Due, Swept};
-pub use feed::{ChangePage, FeedReport};
-pub use prepared::{Fate, PreparedItem};
-pub use progress::Progress;
+pub use crate::changelog::backfill::Walked;
+pub use crate::changelog::cursors::Batch;
+pub use crate::changelog::features::Task;
+pub use crate::changelog::{ChangePage, FeedReport};
+pub use crate::replication::progress::Progress;
+pub use crate::transactions::prepared_row::{Fate, PreparedItem};
+pub use crate::transactions::{Action, FaultKind, Finding, Preparation, PreparedAs, Together};
+pub use crate::ttl::{Due, Swept};
 pub use read::{Counts, Page, RangeRequest};
-pub use transact::{Action, FaultKind, Finding, Preparation, PreparedAs, Together};
-pub use walks::Walked;
-pub use work::Task;
 pub(crate) use write::Proposal;
 pub use write::{Change, Outcome, Sizes, Terms, Written};
 
-use crate::compare::Comparing;
-use crate::copy::Fetch;
+use crate::changelog::cursors::Cursors;
+use crate::changelog::features::Work;
 use crate::error::{Redirect, Stopped, WriteError};
-use crate::group::{Backlogs, Group};
 use crate::hub::Hub;
-use crate::journal::Journal;
-use crate::latch::Latches;
+use crate::hub::roster::Stand;
 use crate::mistakes;
-use crate::roster::Stand;
+use crate::partition::latch::Latches;
+use crate::replication::journal::Journal;
+use crate::replication::{Backlogs, Group};
+use crate::scrub::Comparing;
 use crate::snapshot::Pins;
-use cursors::Cursors;
+use crate::snapshot::receiver::Fetch;
+use crate::transactions::locks::Locks;
 use evenkeel_host::{Disk, Mistake, Runtime};
 use evenkeel_model::aside::Margin;
 use evenkeel_model::catalogue::PartitionRow;
@@ -62,9 +49,8 @@ use evenkeel_model::changes::Turn;
 use evenkeel_model::{Ballot, HybridClock, Slot, Timestamp};
 use evenkeel_paxos::{Facts, Input, MemberId, MemberKind, Standing, Token};
 use evenkeel_storage::{self as storage, Engine, Mark};
-use life::Life;
-use locks::Locks;
-use noted::Noted;
+use key_watch::Noted;
+use lifecycle::Life;
 use reign::Reign;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -72,10 +58,9 @@ use std::rc::{Rc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 use waiters::Waiters;
-use work::Work;
 
 /// A stored item's bytes.
-type Image = Rc<[u8]>;
+pub(crate) type Image = Rc<[u8]>;
 
 /// What a member is and how far it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +85,7 @@ pub struct State {
 
 /// One member of one partition's group. Its methods may be under way many times at once, on one core.
 pub struct Partition<D: Disk, R: Runtime> {
-    row: PartitionRow,
+    pub(crate) row: PartitionRow,
     pub(crate) engine: Engine<D, R>,
     pub(crate) hub: Rc<Hub<R>>,
     pub(crate) journal: Rc<Journal<Partition<D, R>>>,
@@ -113,10 +98,10 @@ pub struct Partition<D: Disk, R: Runtime> {
     clock: Cell<HybridClock>,
     applied_slot: Cell<Slot>,
     pub(crate) life: Life,
-    reign: Reign,
-    latches: Latches,
+    pub(crate) reign: Reign,
+    pub(crate) latches: Latches,
     /// Where it keeps rows of its own.
-    margin: Margin,
+    pub(crate) margin: Margin,
     /// What its table has it do, while it leads.
     pub(crate) work: Work,
     /// What it has of the feeds of others, while it leads.
@@ -124,10 +109,10 @@ pub struct Partition<D: Disk, R: Runtime> {
     /// Items that wait for the decision of a transaction, while it leads.
     pub(crate) locks: Locks,
     /// Before this turn its feed has no changes any more.
-    trimmed: Cell<Turn>,
+    pub(crate) trimmed: Cell<Turn>,
     /// Before this one there were records of the table's stream, which are too old to be there.
-    outdated: Cell<Turn>,
-    waiters: Waiters,
+    pub(crate) outdated: Cell<Turn>,
+    pub(crate) waiters: Waiters,
     pub(crate) fetching: RefCell<Option<Fetch>>,
     pub(crate) comparing: RefCell<Comparing>,
     pub(crate) pins: Pins<D, R>,
@@ -220,7 +205,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.halt_with(WriteError::Log(reason.clone()));
     }
 
-    fn halt_with(&self, error: WriteError) {
+    pub(crate) fn halt_with(&self, error: WriteError) {
         self.life.halt_with(error);
         self.waiters.wake_all();
     }
@@ -437,7 +422,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.requests.get()
     }
 
-    fn count_request(&self) {
+    pub(crate) fn count_request(&self) {
         self.requests.set(self.requests.get() + 1);
         self.hub.requests.set(self.hub.requests.get() + 1);
     }

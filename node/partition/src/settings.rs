@@ -12,9 +12,9 @@
 //!            provisioned read and write units, most read and write units on demand
 //! ```
 
-use crate::bytes::{Reader, Writer};
 use crate::error::WriteError;
-use crate::note::Note;
+use crate::format::bytes::{Reader, Writer};
+use crate::format::note::Note;
 use crate::partition::{Partition, Proposal};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
@@ -100,9 +100,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::group::{read_state, state_of};
-    use crate::kept::{Kept, Standing};
-    use crate::place::Membership;
+    use crate::format::features::{Kept, Standing};
+    use crate::format::membership::Membership;
+    use crate::replication::{read_state, state_of};
     use crate::sessions::Sessions;
     use evenkeel_model::{MemberId, MemberKind, Place, Seat};
 

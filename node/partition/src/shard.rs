@@ -1,21 +1,29 @@
 //! The partitions of one shard and the work of its core: it knows which groups have a member here, hands them what
 //! arrives, and keeps time.
 
-use crate::broken::Broken;
-use crate::compare::Difference;
+pub(crate) mod broken;
+pub(crate) mod failures;
+pub(crate) mod load;
+pub(crate) mod quarantine;
+pub(crate) mod recovery;
+pub(crate) mod replacement;
+pub(crate) mod restore;
+
 use crate::error::{CreateError, OpenError, Stopped};
-use crate::founding::Foundings;
-use crate::halves::cut;
+use crate::format::membership::{Charter, Membership};
 use crate::health::Job;
+use crate::hub::witness::{LogWord, Witness};
 use crate::hub::{CoreConfig, Hub};
-use crate::journal::Journal;
-use crate::mend::keep_whole;
 use crate::message::{CoreMessage, GroupMessage};
 use crate::mistakes;
 use crate::partition::Partition;
-use crate::place::{Charter, Membership};
-use crate::taking_up::parse_row;
-use crate::witness::{LogWord, Witness};
+use crate::replication::journal::Journal;
+use crate::scrub::Difference;
+use crate::scrub::repair::keep_whole;
+use crate::shard::broken::Broken;
+use crate::shard::recovery::parse_row;
+use crate::shard::restore::Foundings;
+use crate::split::children::cut;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, NodeId, PartitionId, Place, Seat};
 use evenkeel_paxos::{Member, MemberId, MemberKind, Time};

@@ -1,8 +1,11 @@
 //! The sending side of a snapshot transfer.
 //!
-//! The sender pins its state, and the receiver (`copy.rs`) requests it piece by piece. A request for piece `n`
+//! The sender pins its state, and the receiver (`snapshot/receiver.rs`) requests it piece by piece. A request for piece `n`
 //! acknowledges all earlier pieces. If the receiver has announced a window, the sender reads ahead and keeps that many
-//! bytes in flight. Entries applied after the snapshot go into a [backlog](crate::backlog).
+//! bytes in flight. Entries applied after the snapshot go into a [backlog](crate::replication::backlog).
+
+pub(crate) mod limits;
+pub(crate) mod receiver;
 
 use crate::message::{Body, Piece, SnapshotEnd};
 use crate::mistakes;

@@ -4,7 +4,7 @@
 //! halves are founded by the present members, under new numbers and in an order of their own.
 //!
 //! ```text
-//! split   membership (`place.rs`), then for each half, the left one first: its catalogue row as a stored item, behind
+//! split   membership (`format/membership.rs`), then for each half, the left one first: its catalogue row as a stored item, behind
 //!         its length u32
 //! ```
 //!
@@ -12,10 +12,14 @@
 //! different generations: the lower 32 bits of the checksum that the entry would have if these were 0. So a half that
 //! is heard of says which entry was chosen.
 
-use crate::bytes::{Reader, Writer};
-use crate::note::Note;
-use crate::place::{Charter, Membership};
-use crate::taking_up::parse_row;
+pub(crate) mod children;
+pub(crate) mod lineage;
+pub(crate) mod parent;
+
+use crate::format::bytes::{Reader, Writer};
+use crate::format::membership::{Charter, Membership};
+use crate::format::note::Note;
+use crate::shard::recovery::parse_row;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, MemberId, PartitionId, encode_item};
 use evenkeel_storage::{Entry, NoteBytes};

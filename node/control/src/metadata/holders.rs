@@ -6,7 +6,7 @@ use super::Keeper;
 use crate::limits::{COPY_LOOKED_AT_EVERY, MAP_PAUSE, MAP_PAUSE_MIN, RETRY_PAUSE};
 use crate::members::CallError;
 use crate::mistakes::HASH_NOT_COMPARED;
-use crate::reports::address_of;
+use crate::registry::reports::address_of;
 use crate::together::{all, unless};
 use evenkeel_host::Runtime;
 use evenkeel_metadata::Comparison;

@@ -1,6 +1,6 @@
 //! What a plan is made from, and what it consists of.
 
-use crate::reports::KnownNode;
+use crate::registry::reports::KnownNode;
 use evenkeel_model::{MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat};
 use std::fmt;
 

@@ -1,8 +1,8 @@
 //! What a replica knows about its own state and that of its followers, sampled by the shard's monitor.
 
 use super::Health;
+use crate::hub::roster::common;
 use crate::partition::Partition;
-use crate::roster::common;
 use crate::shard::Shard;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{MemberKind, PartitionId, Place, Slot};

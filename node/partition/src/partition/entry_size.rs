@@ -16,16 +16,16 @@ use evenkeel_storage::Refused;
 use evenkeel_storage::limits::ENTRY_BYTES_MAX;
 
 /// Size at which a batch of writes ends its entry. A single write may be larger.
-pub(super) const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub(crate) const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Upper bound for the headers and fixed fields of one row.
-pub(super) const ROW_OVERHEAD_BYTES: usize = 128;
+pub(crate) const ROW_OVERHEAD_BYTES: usize = 128;
 /// Rows of a write outside local indexes: the item, its change record, its old and new TTL rows, its prepared row, and
 /// a request token with its TTL row.
 const ROWS_PER_WRITE: usize = 7;
 
 /// The stored sizes of one write, in bytes. An absent item has size 0.
 #[derive(Clone, Copy)]
-pub(super) struct WriteSize {
+pub(crate) struct WriteSize {
     pub key: usize,
     pub old: usize,
     pub new: usize,
@@ -69,7 +69,7 @@ const _: () = assert!(
 );
 
 /// Rejects a request that would store a larger row than replicas of every release accept.
-pub(super) fn check_row_bytes(bytes: usize) -> Result<(), WriteError> {
+pub(crate) fn check_row_bytes(bytes: usize) -> Result<(), WriteError> {
     if bytes > STORED_ITEM_BYTES_MAX {
         return Err(Refused::TooLarge { bytes: bytes as u64, max: STORED_ITEM_BYTES_MAX as u64 }.into());
     }
@@ -77,7 +77,7 @@ pub(super) fn check_row_bytes(bytes: usize) -> Result<(), WriteError> {
 }
 
 /// Rejects a key that is too long to derive the keys of index rows and system rows from. No valid item has one.
-pub(super) fn check_item_key(key: &[u8]) -> Result<(), WriteError> {
+pub(crate) fn check_item_key(key: &[u8]) -> Result<(), WriteError> {
     if key.len() > ITEM_KEY_BYTES_MAX {
         let text = format!("an item's encoded key has at most {ITEM_KEY_BYTES_MAX} bytes, not {}", key.len());
         return Err(ItemError::Malformed(text).into());
@@ -88,7 +88,7 @@ pub(super) fn check_item_key(key: &[u8]) -> Result<(), WriteError> {
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Upper bound for what a write adds to an entry of this partition. It holds even if the table gains a stream, a
     /// global index or TTL before the entry is proposed; local indexes never change.
-    pub(super) fn entry_bytes(&self, write: WriteSize) -> usize {
+    pub(crate) fn entry_bytes(&self, write: WriteSize) -> usize {
         let local_indexes = self.work.newest().map_or(0, |task| task.table.duties.local.len());
         write.entry_bytes(local_indexes, self.margin.begin().len())
     }

@@ -73,7 +73,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Whether this member may answer strongly consistent reads now; if so, in which reign.
-    pub(super) fn may_read(&self) -> Option<u64> {
+    pub(crate) fn may_read(&self) -> Option<u64> {
         if self.is_split() {
             return None;
         }
@@ -84,7 +84,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// If this member leads, waits briefly until it is sure that it does.
-    pub(super) async fn readable(&self) -> Result<u64, ReadError> {
+    pub(crate) async fn readable(&self) -> Result<u64, ReadError> {
         if let Some(reign) = self.may_read() {
             return Ok(reign);
         }
@@ -103,13 +103,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether a read that began in `reign` may be answered, now that the data is read; waits like
     /// [`readable`](Self::readable).
-    pub(super) async fn still_readable(&self, reign: u64) -> Result<(), ReadError> {
+    pub(crate) async fn still_readable(&self, reign: u64) -> Result<(), ReadError> {
         let unchecked = self.errs(mistakes::LEASE_NOT_CHECKED_AGAIN);
         if unchecked || self.readable().await? == reign { Ok(()) } else { Err(self.redirect().into()) }
     }
 
     /// Whether this member has content from which to answer eventually consistent reads.
-    pub(super) fn has_content(&self) -> Result<(), ReadError> {
+    pub(crate) fn has_content(&self) -> Result<(), ReadError> {
         let group = self.group.borrow();
         let kind = group.replica.configuration().kind(group.replica.member().id);
         let has_tree = kind == Some(MemberKind::Storage) || self.errs(mistakes::LOG_REPLICA_READ);
@@ -148,7 +148,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.read(key).await
     }
 
-    pub(super) async fn read(&self, key: &[u8]) -> Result<Option<Image>, ReadError> {
+    pub(crate) async fn read(&self, key: &[u8]) -> Result<Option<Image>, ReadError> {
         if !self.row.owns(key) {
             return Err(ReadError::NotOwned(self.row.id));
         }

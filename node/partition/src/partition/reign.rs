@@ -4,24 +4,24 @@ use evenkeel_model::Slot;
 use std::cell::Cell;
 
 #[derive(Default)]
-pub(super) struct Reign {
+pub(crate) struct Reign {
     leads: Cell<bool>,
     number: Cell<u64>,
     ended_at: Cell<Slot>,
 }
 
 impl Reign {
-    pub(super) fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.leads.get()
     }
 
     /// Counts how often leadership was lost.
-    pub(super) fn number(&self) -> u64 {
+    pub(crate) fn number(&self) -> u64 {
         self.number.get()
     }
 
     /// Takes note of whether the member leads now.
-    pub(super) fn change(&self, leads: bool, applied: Slot) {
+    pub(crate) fn change(&self, leads: bool, applied: Slot) {
         if self.leads.replace(leads) && !leads {
             self.number.set(self.number.get() + 1);
             self.ended_at.set(applied);
@@ -29,7 +29,7 @@ impl Reign {
     }
 
     /// The slot applied when leadership was lost, if `reign` was the last one.
-    pub(super) fn end_of(&self, reign: u64) -> Option<Slot> {
+    pub(crate) fn end_of(&self, reign: u64) -> Option<Slot> {
         (self.number() == reign + 1).then(|| self.ended_at.get())
     }
 }

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::task::Waker;
 
 #[derive(Default)]
-pub(super) struct Waiters {
+pub(crate) struct Waiters {
     /// Writes that wait for their slots to be chosen.
     writes: RefCell<Vec<(Slot, Waker)>>,
     /// Tasks that wait for the lease, for a leader, or for any step of consensus.
@@ -15,15 +15,15 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
-    pub(super) fn await_slot(&self, slot: Slot, waker: &Waker) {
+    pub(crate) fn await_slot(&self, slot: Slot, waker: &Waker) {
         self.writes.borrow_mut().push((slot, waker.clone()));
     }
 
-    pub(super) fn await_leader(&self, waker: &Waker) {
+    pub(crate) fn await_leader(&self, waker: &Waker) {
         self.readers.borrow_mut().push(waker.clone());
     }
 
-    pub(super) fn await_change(&self, waker: &Waker) {
+    pub(crate) fn await_change(&self, waker: &Waker) {
         let mut watchers = self.watchers.borrow_mut();
         // A task that does several things at once asks again each time it is polled, and that may be long before a
         // change.
@@ -33,7 +33,7 @@ impl Waiters {
     }
 
     /// The log is applied up to a slot.
-    pub(super) fn applied(&self, slot: Slot) {
+    pub(crate) fn applied(&self, slot: Slot) {
         self.changed();
         self.writes.borrow_mut().retain(|(waits_for, waker)| {
             let over = *waits_for <= slot;
@@ -48,11 +48,11 @@ impl Waiters {
         self.watchers.borrow_mut().drain(..).for_each(Waker::wake);
     }
 
-    pub(super) fn wake_readers(&self) {
+    pub(crate) fn wake_readers(&self) {
         self.readers.borrow_mut().drain(..).for_each(Waker::wake);
     }
 
-    pub(super) fn wake_all(&self) {
+    pub(crate) fn wake_all(&self) {
         self.changed();
         self.writes.borrow_mut().drain(..).for_each(|(_, waker)| waker.wake());
         self.wake_readers();

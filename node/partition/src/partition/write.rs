@@ -5,13 +5,13 @@
 //! again there. An answer that reveals a write which is not chosen yet waits until it is. This module knows nothing of
 //! messages or of the log's records.
 
-use super::consequences::Consequences;
-use super::making::made_of;
+use super::encoding::made_of;
 use super::{Image, Partition};
+use crate::changelog::derived_rows::Consequences;
 use crate::error::{ReadError, WriteError};
-use crate::group::{Group, pending_slot};
+use crate::format::note::Note;
 use crate::mistakes;
-use crate::note::Note;
+use crate::replication::{Group, pending_slot};
 use crate::sessions::{Known, Recorded, RequestToken, TokenNote, size_only};
 use evenkeel_expression::{ConditionView, UpdateView};
 use evenkeel_host::{Disk, Runtime};
@@ -34,7 +34,7 @@ pub(crate) struct Proposal {
 
 /// What is known of the item that a write replaces.
 #[derive(Clone, Copy)]
-pub(super) enum Before<'a> {
+pub(crate) enum Before<'a> {
     /// Nobody has looked.
     Unread,
     /// The newest image, if there is one.
@@ -285,7 +285,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
     }
 
-    pub(super) async fn newest(&self, key: &Rc<[u8]>) -> Result<Newest, ReadError> {
+    pub(crate) async fn newest(&self, key: &Rc<[u8]>) -> Result<Newest, ReadError> {
         if self.errs(mistakes::CONDITION_ON_APPLIED) {
             let image = self.engine.get(self.row.id, key).await?;
             return Ok(Newest { image, pending: None });
@@ -296,7 +296,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Waits until the entry proposed for a slot in this reign is applied, and until this member is sure that it leads.
     /// Every answer that reveals the entry waits for this, because the entry may still be lost, or may be outdated
     /// already.
-    pub(super) async fn settled(&self, pending: Option<Slot>, reign: u64) -> Result<(), WriteError> {
+    pub(crate) async fn settled(&self, pending: Option<Slot>, reign: u64) -> Result<(), WriteError> {
         if let Some(slot) = pending {
             self.chosen(Proposal { slot, reign }).await?;
         }
@@ -425,7 +425,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The answer to a write of items whose entry was not proposed.
-    pub(super) fn not_written(&self, refused: NotProposed) -> WriteError {
+    pub(crate) fn not_written(&self, refused: NotProposed) -> WriteError {
         match refused {
             NotProposed::Group(paxos::Refused::SwapPending | paxos::Refused::Full) => WriteError::Unchosen,
             refused => self.not_proposed(refused),
@@ -462,7 +462,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(slot)
     }
 
-    pub(super) fn check_key(&self, key: &[u8]) -> Result<(), WriteError> {
+    pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), WriteError> {
         if key.is_empty() || key.len() > ENCODED_KEY_BYTES_MAX {
             return Err(WriteError::KeyBytes(key.len()));
         }
@@ -477,7 +477,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 }
 
 /// An encoded item with its place in the log.
-pub(super) fn stamped(item: &[u8], header: StoredHeader, slot: Slot, timestamp: Timestamp) -> Image {
+pub(crate) fn stamped(item: &[u8], header: StoredHeader, slot: Slot, timestamp: Timestamp) -> Image {
     let mut image: Image = Rc::from(item);
     let unique = Rc::get_mut(&mut image).expect("made on the line above");
     stamp_item(unique, StoredHeader { timestamp, slot, ..header });
@@ -499,7 +499,7 @@ fn told(item: Option<Image>, wanted: Wanted) -> Option<Image> {
 }
 
 /// Whether there is no condition, or it holds for the newest image.
-pub(super) fn holds(condition: Option<ConditionView<'_>>, newest: &Newest) -> Result<bool, ItemError> {
+pub(crate) fn holds(condition: Option<ConditionView<'_>>, newest: &Newest) -> Result<bool, ItemError> {
     let Some(condition) = condition else { return Ok(true) };
     let item = newest.image.as_deref().map(ItemView::parse).transpose()?;
     Ok(condition.holds(item.as_ref()))

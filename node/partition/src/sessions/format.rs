@@ -16,7 +16,7 @@
 
 use super::aged::{Brief, Kept};
 use super::{Images, RequestToken, Sessions, TokenNote};
-use crate::bytes::{Reader, Writer};
+use crate::format::bytes::{Reader, Writer};
 use evenkeel_model::item::Wanted;
 use evenkeel_model::{LogTime, Slot, Timestamp};
 use std::rc::Rc;

@@ -1,0 +1,6 @@
+//! The control plane's tasks on every shard: membership changes, log replicas, and missing or orphaned replicas.
+
+pub(crate) mod log_replicas;
+pub(crate) mod missing;
+pub(crate) mod orphans;
+pub(crate) mod reconfiguration;

@@ -1,0 +1,628 @@
+//! How the leader of a group changes its members.
+//!
+//! A new member comes in five steps, which the leader takes for as long as it leads:
+//!
+//! 1. The group reserves a number for the new member. No other one ever gets that number, whatever becomes of this one.
+//! 2. The member is made under the number. It holds nothing yet.
+//! 3. It learns the log, and copies the content if it has to.
+//! 4. The group takes it in, in the place of the other one.
+//! 5. One more entry is chosen, which proves that this was.
+//!
+//! Whoever wants a change repeats the order until it is carried out. So if the leader is gone, the next one begins
+//! anew, with another number. A member that was made in vain, or that was replaced, asks the leader what becomes of it
+//! ([`orphans`](crate::agent::orphans)).
+//!
+//! Here is the last place where a rule of placement can be kept: no two members of a group in one zone.
+
+pub(crate) mod readmission;
+
+use crate::DropGuard;
+use crate::limits::{
+    CHANGE_AGAIN_AFTER, CHANGE_AGAIN_AFTER_MAX, JOIN_ASKED_EVERY, JOIN_LOOK_PAUSE, JOIN_LOOK_PAUSE_MAX,
+    JOIN_SILENCE_MAX, NODE_AVOIDED_FOR, STAND_IN_JOINS_WITHIN, STAND_INS_AT_ONCE,
+};
+use crate::members::{CallError, Members};
+use crate::nodes::Nodes;
+use crate::orders::swap_fault;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{
+    Generation, MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat, Slot, encode_item,
+};
+use evenkeel_partition::{Job, Membership, Partition, Redirect, Shard};
+use evenkeel_paxos::{Configuration, Refused};
+use evenkeel_wire::message::{
+    ClusterMap, CreatePartition, DropPartition, GrowGroup, PartitionState, PassLead, ReplaceMember,
+};
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::rc::Rc;
+use tokio::sync::Notify;
+
+/// Why an order about the members of a group is not carried out, or not yet.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Unfinished {
+    /// No member of the partition is here.
+    #[error("the partition is not on this shard")]
+    NotHere,
+    /// Another member leads the group, or nobody is sure to.
+    #[error("{0}")]
+    NotLeader(Box<Redirect>),
+    /// The order would break a rule.
+    #[error("{0}")]
+    Forbidden(String),
+    /// It is being carried out, or has to be tried again later.
+    #[error("{0}")]
+    UnderWay(String),
+    /// The last try has failed. The same order is tried again, but another one may do better.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// A change of members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// A new member takes the place of another.
+    Replace { lost: MemberId, to: Place, kind: MemberKind },
+    /// Two more members join the only one.
+    Grow([Place; 2]),
+    /// Nobody comes or goes. One more entry proves that the last change was chosen.
+    Settle,
+}
+
+/// A change that was begun.
+struct UnderWay {
+    /// Tells it from other changes.
+    number: u64,
+    change: Change,
+    /// What is being done now, in words for a person.
+    stage: &'static str,
+    /// The new members, once they are made.
+    made: Vec<MemberId>,
+    /// Why it has failed, if so.
+    failure: Option<String>,
+    /// How many in a row have failed, and when the next one may begin.
+    failures: u32,
+    again_at_ns: u64,
+}
+
+/// Places, one for each group at most, and until when they are remembered.
+type Remembered = RefCell<HashMap<PartitionId, (Place, u64)>>;
+
+/// Changes the members of the groups that are led by one shard.
+pub struct Succession<D: Disk, R: Runtime> {
+    pub(crate) runtime: R,
+    pub(crate) shard: Rc<Shard<D, R>>,
+    pub(crate) members: Rc<dyn Members>,
+    pub(crate) nodes: Rc<Nodes>,
+    /// Where this shard is.
+    pub(crate) own: Place,
+    under_way: RefCell<HashMap<PartitionId, UnderWay>>,
+    begun: Cell<u64>,
+    /// How many changes are being carried out.
+    working: Cell<usize>,
+    closing: Cell<bool>,
+    /// Nodes on which no member could be made lately, and until when they are avoided.
+    avoided: RefCell<HashMap<NodeId, u64>>,
+    /// Where copies have to come back early, and until when.
+    returning: Remembered,
+    /// The same places, and until when no log replica waits for these copies again, unless they come back.
+    spared: Remembered,
+    /// Where the last copies found no room, and until when none are made there.
+    full: Remembered,
+    /// Where copies were back that have ended the making of others, and until when they do not do so again.
+    overtook: Remembered,
+    /// Told whenever a change has ended.
+    ended: Notify,
+}
+
+impl Change {
+    pub(crate) fn is_done(&self, members: &Configuration) -> bool {
+        match *self {
+            Change::Replace { lost, .. } => !members.contains(lost),
+            Change::Grow(_) => members.ids().len() > 1,
+            Change::Settle => members.is_settled(),
+        }
+    }
+
+    /// Where new members will live.
+    fn places(&self) -> &[Place] {
+        match self {
+            Change::Replace { to, .. } => std::slice::from_ref(to),
+            Change::Grow(to) => to,
+            Change::Settle => &[],
+        }
+    }
+
+    /// What new members will keep.
+    fn kind(&self) -> MemberKind {
+        match self {
+            Change::Replace { kind, .. } => *kind,
+            Change::Grow(_) | Change::Settle => MemberKind::Storage,
+        }
+    }
+
+    /// The nodes without which it cannot succeed: those of new members, and for a log replica those of the members with
+    /// trees that stay. These have to hold what is before the beginning of its log.
+    fn needs(&self, members: &Membership) -> Vec<NodeId> {
+        let stays = |seat: &Seat| {
+            let is_lost = matches!(self, Change::Replace { lost, .. } if *lost == seat.member);
+            self.is_urgent() && seat.kind == MemberKind::Storage && !is_lost
+        };
+        let staying = members.seats().filter(stays).map(|seat| seat.place.node);
+        self.places().iter().map(|place| place.node).chain(staying).collect()
+    }
+
+    /// Whether it restores a quorum's reserve within moments, and so comes before anything that copies content.
+    fn is_urgent(&self) -> bool {
+        self.kind() == MemberKind::Log
+    }
+}
+
+impl<D: Disk, R: Runtime> Succession<D, R> {
+    /// For the groups led by the shard that is `own`.
+    pub fn new(
+        runtime: R,
+        shard: Rc<Shard<D, R>>,
+        members: Rc<dyn Members>,
+        nodes: Rc<Nodes>,
+        own: Place,
+    ) -> Self {
+        let (under_way, begun, working, closing, avoided, returning, spared, full, overtook, ended) =
+            Default::default();
+        Succession {
+            runtime,
+            shard,
+            members,
+            nodes,
+            own,
+            under_way,
+            begun,
+            working,
+            closing,
+            avoided,
+            returning,
+            spared,
+            full,
+            overtook,
+            ended,
+        }
+    }
+
+    /// Begins nothing more; what is under way ends soon.
+    pub fn close(&self) {
+        self.closing.set(true);
+    }
+
+    /// Whether nothing is being done.
+    pub fn is_idle(&self) -> bool {
+        self.working.get() == 0
+    }
+
+    /// Whether this shard stops.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.closing.get()
+    }
+
+    /// Puts a new member in the place of another. Returns once that is done, or what is being done about it.
+    ///
+    /// # Errors
+    /// See [`Unfinished`].
+    pub fn replace(self: &Rc<Self>, order: &ReplaceMember) -> Result<(), Unfinished> {
+        let ReplaceMember { partition, generation, lost, to, kind } = *order;
+        self.change(partition, generation, Change::Replace { lost, to, kind })
+    }
+
+    /// Adds two members to the only one. As [`Succession::replace`].
+    ///
+    /// # Errors
+    /// See [`Unfinished`].
+    pub fn grow(self: &Rc<Self>, order: &GrowGroup) -> Result<(), Unfinished> {
+        self.change(order.partition, order.generation, Change::Grow(order.to))
+    }
+
+    /// Hands the lead of a group to another member.
+    ///
+    /// # Errors
+    /// [`Unfinished::Failed`] if that member cannot lead at the moment, and those of other orders.
+    pub fn pass_lead(&self, order: &PassLead) -> Result<(), Unfinished> {
+        let partition = self.led(order.partition, order.generation)?;
+        match partition.member() == order.to || partition.pass_lead(order.to) {
+            true => Ok(()),
+            false => Err(Unfinished::Failed(format!("replica {} cannot become leader now", order.to))),
+        }
+    }
+
+    /// Has one more entry chosen in each group whose last change of members is not proven yet. A group that nobody
+    /// writes to would need the former members for ever, and their disks may be gone.
+    pub(crate) fn settle(self: &Rc<Self>) {
+        for partition in self.shard.unsettled() {
+            // It goes on by itself, or is begun again.
+            let _ = self.change(partition.row().id, partition.row().generation, Change::Settle);
+        }
+    }
+
+    /// The member of a partition here, if it leads for certain.
+    fn led(&self, id: PartitionId, generation: Generation) -> Result<Rc<Partition<D, R>>, Unfinished> {
+        let partition = self.shard.serving(id, generation).ok_or(Unfinished::NotHere)?;
+        match partition.serves() {
+            true => Ok(partition),
+            false => Err(Unfinished::NotLeader(Box::new(partition.redirect()))),
+        }
+    }
+
+    /// Waits until one more log replica may be made.
+    pub(crate) async fn until_turn(&self) {
+        while stand_ins(&self.under_way.borrow()) >= STAND_INS_AT_ONCE {
+            self.ended.notified().await;
+        }
+    }
+
+    /// Begins a change, unless it is done or under way.
+    pub(crate) fn change(
+        self: &Rc<Self>,
+        id: PartitionId,
+        generation: Generation,
+        change: Change,
+    ) -> Result<(), Unfinished> {
+        let partition = self.led(id, generation)?;
+        let members = partition.redirect().members;
+        if change.is_done(&members.configuration) {
+            return Ok(());
+        }
+        if matches!(change, Change::Replace { lost, .. } if lost == partition.member()) {
+            return Err(Unfinished::Forbidden(
+                "the leader is transferring leadership before its removal".to_owned(),
+            ));
+        }
+        self.check_zones(&members, &change)?;
+        self.check_room(id, &change).map_err(Unfinished::Failed)?;
+        let away = change.needs(&members).into_iter().find(|node| self.shard.is_silent(*node));
+        if let Some(node) = away.filter(|_| change.is_urgent()) {
+            // A copy may have to come first, and must not wait for this.
+            return Err(Unfinished::UnderWay(format!("node {node} is unreachable")));
+        }
+        let now_ns = self.runtime.now_ns();
+        let mut under_way = self.under_way.borrow_mut();
+        let (mut failures, mut report) = (0, Unfinished::UnderWay("it has started".to_owned()));
+        if let Some(former) = under_way.get(&id) {
+            let is_same = former.change == change;
+            match &former.failure {
+                Some(failure) if is_same && now_ns < former.again_at_ns => {
+                    return Err(Unfinished::Failed(failure.clone()));
+                }
+                Some(failure) if is_same => {
+                    (failures, report) = (former.failures, Unfinished::Failed(failure.clone()));
+                }
+                Some(_) => {}
+                None if change.is_urgent() && !former.change.is_urgent() => {}
+                None => return Err(Unfinished::UnderWay(former.stage.to_owned())),
+            }
+        }
+        if self.closing.get() || change.is_urgent() && stand_ins(&under_way) >= STAND_INS_AT_ONCE {
+            return Err(Unfinished::UnderWay("queued behind other membership changes".to_owned()));
+        }
+        let number = self.begun.replace(self.begun.get() + 1);
+        let (stage, made) = ("reserving an id for the new replica", Vec::new());
+        let begun = UnderWay { number, change, stage, made, failure: None, failures, again_at_ns: 0 };
+        under_way.insert(id, begun);
+        drop(under_way);
+        self.runtime.spawn(Rc::clone(self).carry_out(partition, change, number));
+        Err(report)
+    }
+
+    /// Refuses to bring two members of a group into one zone.
+    fn check_zones(&self, members: &Membership, change: &Change) -> Result<(), Unfinished> {
+        let zone_of = |place: &Place| {
+            let unknown = || Unfinished::UnderWay(format!("node {} is not known here yet", place.node));
+            self.nodes.get(place.node).map(|node| node.zone).ok_or_else(unknown)
+        };
+        let leaves = |seat: &Seat| matches!(change, Change::Replace { lost, .. } if *lost == seat.member);
+        let mut zones = Vec::new();
+        for to in change.places() {
+            let zone = zone_of(to)?;
+            let mut others = members.seats().filter(|seat| !leaves(seat));
+            if zones.contains(&zone)
+                || others.any(|seat| zone_of(&seat.place).is_ok_and(|other| other == zone))
+            {
+                return Err(Unfinished::Forbidden(format!(
+                    "zone {zone} would have two replicas of the partition"
+                )));
+            }
+            zones.push(zone);
+        }
+        Ok(())
+    }
+
+    /// Fails if a copy of this group has found no room lately where another one is to be made.
+    fn check_room(&self, id: PartitionId, change: &Change) -> Result<(), String> {
+        let full = self.full.borrow().get(&id).copied();
+        let full = full.filter(|(_, until_ns)| self.runtime.now_ns() < *until_ns && !change.is_urgent());
+        match full.filter(|(at, _)| change.places().contains(at)) {
+            Some((at, _)) => Err(format!("{at} has no space for the replica")),
+            None => Ok(()),
+        }
+    }
+
+    async fn carry_out(self: Rc<Self>, partition: Rc<Partition<D, R>>, change: Change, number: u64) {
+        self.working.set(self.working.get() + 1);
+        let _end = DropGuard(|| {
+            self.working.set(self.working.get() - 1);
+            self.ended.notify_one();
+        });
+        let id = partition.row().id;
+        tracing::debug!(partition = id.0, ?change, "membership change in progress");
+        let done = self.bring_in(&partition, change, number).await;
+        if done.is_ok() && change != Change::Settle {
+            // The copy is back, or it is gone.
+            self.spared.borrow_mut().remove(&id);
+        }
+        let mut under_way = self.under_way.borrow_mut();
+        let Some(present) = under_way.get_mut(&id).filter(|present| present.number == number) else { return };
+        self.shard.health().record(Job::Membership, id, &done);
+        match done {
+            Err(failure) if self.is_here(&partition) => {
+                tracing::debug!(partition = id.0, ?change, "membership change failed: {failure}");
+                let pause = CHANGE_AGAIN_AFTER.saturating_mul(1 << present.failures.min(16));
+                let pause_ns = pause.min(CHANGE_AGAIN_AFTER_MAX).as_nanos() as u64;
+                present.again_at_ns = self.runtime.now_ns() + pause_ns;
+                present.failures += 1;
+                present.failure = Some(failure);
+            }
+            // Nobody asks for this again.
+            _ => drop(under_way.remove(&id)),
+        }
+    }
+
+    /// Takes all steps of a change.
+    ///
+    /// # Errors
+    /// Why it has failed, in words for a person.
+    async fn bring_in(&self, partition: &Partition<D, R>, change: Change, number: u64) -> Result<(), String> {
+        let (id, reign) = (partition.row().id, partition.reign());
+        let reserve = async || partition.reserve_number().await.map_err(|error| error.to_string());
+        if change == Change::Settle {
+            return reserve().await.map(drop);
+        }
+        self.spare_copy(partition, &change).await?;
+        // What this change has taken the place of may have made a member on the same shard, which goes when the new one is
+        // made. So that one must not come in any more. If it was about to, that was chosen before the numbers are.
+        partition.abandon(&[]);
+        let mut seats = Vec::new();
+        for &place in change.places() {
+            seats.push(Seat { member: reserve().await?, kind: change.kind(), place });
+        }
+        if change.is_done(&partition.redirect().members.configuration) {
+            return Ok(());
+        }
+        if let Change::Replace { lost, to, .. } = change {
+            let lost = partition.redirect().members.seats().find(|seat| seat.member == lost);
+            if let Some(lost) = lost.filter(|lost| lost.kind == MemberKind::Log && lost.place == to) {
+                self.make_room(partition, lost, number).await?;
+            }
+        }
+        self.note_stage(id, number, "creating the new replica");
+        for seat in &seats {
+            self.make(partition, seat).await?;
+        }
+        self.note_made(id, number, &seats);
+        let is_unmade = self.moves_unmade(partition, &change);
+        self.note_stage(id, number, "the new replica is receiving the log and a snapshot");
+        loop {
+            // Members take time to be made. Whatever has begun since must not be undone.
+            self.check_current(partition, number)?;
+            let begun = match (change, &seats[..]) {
+                (Change::Replace { lost, .. }, &[add]) => partition.swap(lost, add),
+                (Change::Grow(_), &[one, other]) => partition.grow([one, other]),
+                _ => unreachable!("each change has as many new members as places"),
+            };
+            match begun {
+                Ok(()) => break,
+                Err(Refused::SwapPending | Refused::Full) if partition.reign() == reign => {
+                    self.runtime.sleep(JOIN_LOOK_PAUSE).await;
+                }
+                Err(refused) => return Err(swap_fault(&refused).to_owned()),
+            }
+        }
+        let needed = change.needs(&partition.redirect().members);
+        let taken_in = self.until_taken_in(partition, &seats, &needed, reign, number).await;
+        taken_in.inspect_err(|_| partition.abandon(&seats))?;
+        if is_unmade {
+            // Until the change is proven, the group needs that member to get over a loss. Now nobody will make it.
+            reserve().await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a change moves a member that has never answered although its node does, such as one that has missed a
+    /// split.
+    fn moves_unmade(&self, partition: &Partition<D, R>, change: &Change) -> bool {
+        let &Change::Replace { lost, to, .. } = change else { return false };
+        let seat = partition.redirect().members.seats().find(|seat| seat.member == lost);
+        seat.is_some_and(|Seat { place, .. }| {
+            let is_unheard = partition.progress().durable.contains(&(place, Slot(0)));
+            place != to && is_unheard && self.shard.hears(place.node)
+        })
+    }
+
+    /// Drops the log replica on the only shard that is left in a zone, so that a copy can be made there. The group has
+    /// two voters until that is done. So both must be there, and nothing may depend on the log replica any more.
+    async fn make_room(&self, partition: &Partition<D, R>, lost: Seat, number: u64) -> Result<(), String> {
+        let row = partition.row();
+        let until_ns = self.runtime.now_ns() + JOIN_SILENCE_MAX.as_nanos() as u64;
+        let is_needed = || {
+            let places = partition.redirect().members.places;
+            let mut others = places.iter().filter(|place| **place != lost.place);
+            !partition.serves() || others.any(|place| self.shard.is_silent(place.node))
+        };
+        loop {
+            // What is written while the other member catches up would be on one disk only. So it must keep up.
+            let chosen = partition.applied();
+            self.runtime.sleep(JOIN_LOOK_PAUSE_MAX).await;
+            self.check_current(partition, number)?;
+            if partition.held_by_trees().is_some_and(|held| held >= chosen) && !is_needed() {
+                break;
+            }
+            if self.runtime.now_ns() >= until_ns {
+                return Err("the group still needs its log replica".to_owned());
+            }
+        }
+        let (partition, generation, member) = (row.id, row.generation, Some(lost.member));
+        let order = DropPartition { partition, generation, member };
+        self.members.drop_member(lost.place, &order).await.map_err(|error| error.to_string())
+    }
+
+    /// Has a member made.
+    async fn make(&self, partition: &Partition<D, R>, seat: &Seat) -> Result<(), String> {
+        let (row, map) = (partition.row(), self.nodes.map());
+        let node = map.nodes.iter().find(|node| node.address.id == seat.place.node);
+        let store = node.ok_or_else(|| format!("node {} is not known here yet", seat.place.node))?.store;
+        let stored = encode_item(&row.to_attributes());
+        let order = CreatePartition {
+            partition: row.id,
+            generation: row.generation,
+            member: seat.member,
+            kind: seat.kind,
+            store,
+            row: &stored,
+        };
+        self.members.make_member(seat.place, &order).await.map_err(|error| self.unreached(seat.place, &error))
+    }
+
+    /// No member could be made at this place. Avoids its node unless that has answered, and yields why, in words for a
+    /// person.
+    fn unreached(&self, at: Place, error: &CallError) -> String {
+        if !matches!(error, CallError::Refused { .. }) {
+            self.avoid(at.node);
+        }
+        error.to_string()
+    }
+
+    /// Waits until the group counts its new members.
+    async fn until_taken_in(
+        &self,
+        partition: &Partition<D, R>,
+        seats: &[Seat],
+        needed: &[NodeId],
+        reign: Option<u64>,
+        number: u64,
+    ) -> Result<(), String> {
+        let (mut pause, mut heard_ns) = (JOIN_LOOK_PAUSE, self.runtime.now_ns());
+        let (began_ns, mut asked_ns) = (heard_ns, heard_ns);
+        let is_log = seats.iter().any(|seat| seat.kind == MemberKind::Log);
+        loop {
+            let applied = partition.applied();
+            let members = partition.redirect().members.configuration;
+            if seats.iter().all(|seat| members.contains(seat.member)) {
+                return Ok(());
+            }
+            if partition.reign() != reign {
+                return Err("the group's leader has changed".to_owned());
+            }
+            self.check_current(partition, number)?;
+            let now_ns = self.runtime.now_ns();
+            let silent = needed.iter().find(|node| self.shard.is_silent(**node));
+            heard_ns = if silent.is_some() { heard_ns } else { now_ns };
+            if let Some(&node) = silent.filter(|_| now_ns - heard_ns >= JOIN_SILENCE_MAX.as_nanos() as u64) {
+                self.avoid(node);
+                return Err(format!("node {node} is unreachable"));
+            }
+            if is_log && now_ns - began_ns >= STAND_IN_JOINS_WITHIN.as_nanos() as u64 {
+                return Err("cannot add the log replica".to_owned());
+            }
+            if now_ns - asked_ns >= JOIN_ASKED_EVERY.as_nanos() as u64 {
+                asked_ns = now_ns;
+                self.check_presence(partition, seats).await?;
+            }
+            if is_log {
+                // Others wait for its turn. It is in once the group applies the entry that says so.
+                partition.changed(applied, pause).await;
+            } else {
+                self.runtime.sleep(pause).await;
+            }
+            pause = (pause * 2).min(JOIN_LOOK_PAUSE_MAX);
+        }
+    }
+
+    /// Fails if a new member is not where it was made. A shard may lose one with a part of its log.
+    async fn check_presence(&self, partition: &Partition<D, R>, seats: &[Seat]) -> Result<(), String> {
+        for seat in seats {
+            if self.is_missing(partition, seat).await {
+                return Err(format!("replica {} is no longer on {}", seat.member, seat.place));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the members of a group are being changed.
+    pub(crate) fn is_changing(&self, id: PartitionId) -> bool {
+        self.under_way.borrow().get(&id).is_some_and(|present| present.failure.is_none())
+    }
+
+    /// Whether the shard of a member says that it does not have it. One that does not answer is away, and is noticed by that.
+    pub(crate) async fn is_missing(&self, partition: &Partition<D, R>, seat: &Seat) -> bool {
+        let row = partition.row();
+        let question = PartitionState { partition: row.id, generation: row.generation };
+        let found = self.members.ask_member(seat.place, &question).await;
+        found.is_ok_and(|found| found.is_none_or(|found| found.member != seat.member))
+    }
+
+    fn note_stage(&self, id: PartitionId, number: u64, stage: &'static str) {
+        let mut under_way = self.under_way.borrow_mut();
+        let present = under_way.get_mut(&id).filter(|present| present.number == number);
+        present.into_iter().for_each(|present| present.stage = stage);
+    }
+
+    fn note_made(&self, id: PartitionId, number: u64, seats: &[Seat]) {
+        let mut under_way = self.under_way.borrow_mut();
+        if let Some(present) = under_way.get_mut(&id).filter(|present| present.number == number) {
+            present.made = seats.iter().map(|seat| seat.member).collect();
+        }
+    }
+
+    /// Fails if another change has taken the place of this one, its partition is gone, the shard stops, or the new
+    /// member has no room.
+    fn check_current(&self, partition: &Partition<D, R>, number: u64) -> Result<(), String> {
+        let (id, under_way) = (partition.row().id, self.under_way.borrow());
+        let present = under_way.get(&id).filter(|present| present.number == number);
+        match present.filter(|_| self.is_here(partition) && !self.closing.get()) {
+            Some(present) => self.check_room(id, &present.change),
+            None => Err("preempted by a more urgent change".to_owned()),
+        }
+    }
+
+    fn is_here(&self, partition: &Partition<D, R>) -> bool {
+        self.shard.serving(partition.row().id, partition.row().generation).is_some()
+    }
+
+    fn avoid(&self, node: NodeId) {
+        let until_ns = self.runtime.now_ns() + NODE_AVOIDED_FOR.as_nanos() as u64;
+        self.avoided.borrow_mut().insert(node, until_ns);
+    }
+
+    /// The nodes as this shard sees them: the leader of the catalogue, if there is one, may not have noticed yet that
+    /// one is away. A new leader may miss reports of nodes that are there. If `avoids` is true, nodes on which no member
+    /// could be made lately are suspect too.
+    pub(crate) fn map_from_here(&self, avoids: bool) -> ClusterMap {
+        let now_ns = self.runtime.now_ns();
+        self.avoided.borrow_mut().retain(|_, until_ns| now_ns < *until_ns);
+        for remembered in [&self.returning, &self.spared, &self.full, &self.overtook] {
+            remembered.borrow_mut().retain(|_, (_, until_ns)| now_ns < *until_ns);
+        }
+        let mut map = ClusterMap::clone(&self.nodes.map());
+        for node in &mut map.nodes {
+            let id = node.address.id;
+            let is_avoided = avoids && self.avoided.borrow().contains_key(&id);
+            node.life = match node.life {
+                NodeLife::Up if is_avoided || self.shard.is_silent(id) => NodeLife::Suspect,
+                NodeLife::Suspect if !is_avoided && self.shard.hears(id) => NodeLife::Up,
+                life => life,
+            };
+        }
+        map
+    }
+}
+
+/// How many log replicas are being made.
+fn stand_ins(under_way: &HashMap<PartitionId, UnderWay>) -> usize {
+    under_way.values().filter(|other| other.failure.is_none() && other.change.is_urgent()).count()
+}

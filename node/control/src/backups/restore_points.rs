@@ -1,0 +1,195 @@
+//! Cuts through all partitions of a table: places in the archive at which they are as of one time.
+//!
+//! The leader of each group ends that time in its log, and sees to it that the archive has everything up to there. Whoever has
+//! done so is part of the cut with all its keys, whatever becomes of it later. So splits hold nothing up: of a partition that
+//! was split before it answered, the halves answer.
+
+use crate::groups::reconfiguration::waiting;
+use crate::limits::{GROUPS_AT_ONCE, RETRY_PAUSE};
+use crate::members::CallError;
+use crate::tables::validation::table_name;
+use crate::together::at_most;
+use crate::{Control, ControlError, StepError};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::{PartitionRow, TableRow};
+use evenkeel_model::{Part, Source, TableId, Timestamp, encode_item};
+use evenkeel_wire::message::{ArchiveUpTo, TableCut};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Leaders do not end a time that is further ahead.
+const AHEAD_MAX: Duration = Duration::from_secs(1);
+
+/// The parts of a cut, by their least keys.
+#[derive(Default)]
+struct Cut(BTreeMap<Vec<u8>, Part>);
+
+impl Cut {
+    /// Whether the keys of a partition are in it already.
+    fn has(&self, row: &PartitionRow) -> bool {
+        let before = self.0.range(..=row.lower.clone()).next_back();
+        before.is_some_and(|(_, part)| match (&part.upper, &row.upper) {
+            (None, _) => true,
+            (Some(_), None) => false,
+            (Some(end), Some(upper)) => end >= upper,
+        })
+    }
+}
+
+/// Whether these parts, in their order, have each key once.
+pub(crate) fn tile<'a>(parts: impl IntoIterator<Item = &'a Part>) -> bool {
+    let mut next: Option<&[u8]> = Some(&[]);
+    for Part { lower, upper, .. } in parts {
+        if next != Some(lower.as_slice()) || upper.as_ref().is_some_and(|upper| upper <= lower) {
+            return false;
+        }
+        next = upper.as_deref();
+    }
+    next.is_none()
+}
+
+impl<D: Disk, R: Runtime> Control<D, R> {
+    /// Has the archive take everything that a table held at a time, or holds now; yields where that is. After `patience`
+    /// it gives up, and the next attempt goes on from there.
+    ///
+    /// # Errors
+    /// See [`ControlError`].
+    pub async fn cut_table(
+        self: &Rc<Self>,
+        table: &str,
+        time: Option<Timestamp>,
+        patience: Duration,
+    ) -> Result<TableCut, ControlError> {
+        let table = self.active_table(table_name(table)?).await?;
+        self.need_archive().await?;
+        let now_ns = self.parts.runtime.wall_ns();
+        let time = time.unwrap_or(Timestamp(now_ns));
+        if time.0 > now_ns + AHEAD_MAX.as_nanos() as u64 {
+            return Err(ControlError::Invalid("a restore point cannot be in the future".to_owned()));
+        }
+        let parts = self.cut(&table, time, patience).await?;
+        Ok(TableCut { row: encode_item(&table.to_attributes()), time, parts })
+    }
+
+    /// The same for a table with this row, or a later one; yields its parts in the order of keys.
+    pub(crate) async fn cut(
+        &self,
+        table: &TableRow,
+        time: Timestamp,
+        patience: Duration,
+    ) -> Result<Vec<Part>, ControlError> {
+        let (mut cut, began_ns) = (Cut::default(), self.parts.runtime.now_ns());
+        loop {
+            let mut waits = "its partitions are being split".to_owned();
+            let asked = self.archive_groups(table, &cut, time).await?;
+            for (row, ended) in asked {
+                match ended {
+                    Ok(()) => drop(cut.0.insert(row.lower.clone(), self.part(table.id, row, time))),
+                    Err(error) => waits = error.to_string(),
+                }
+            }
+            if tile(cut.0.values()) {
+                return Ok(cut.0.into_values().collect());
+            }
+            let is_late = self.parts.runtime.now_ns() - began_ns >= patience.as_nanos() as u64;
+            if is_late || self.closing.get() {
+                let text = format!("table {} is not archived up to that time yet: {waits}", table.name);
+                return Err(ControlError::UnderWay(text));
+            }
+            self.parts.runtime.sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    fn part(&self, table: TableId, row: PartitionRow, time: Timestamp) -> Part {
+        let source = Source { cluster: self.parts.cluster, table, partition: row.id, time };
+        Part { lower: row.lower, upper: row.upper, source }
+    }
+
+    /// Asks the partitions of a table that are not in a cut yet, once; yields what has become of it.
+    async fn archive_groups(
+        &self,
+        table: &TableRow,
+        cut: &Cut,
+        time: Timestamp,
+    ) -> Result<Vec<(PartitionRow, Result<(), StepError>)>, ControlError> {
+        // Read again each time: its first split changes where its partitions are found.
+        let now = self.catalogue.table(&table.name).await?.filter(|now| now.id == table.id);
+        let now = now.ok_or_else(|| ControlError::NotFound(table.name.clone()))?;
+        let mut rows = self.catalogue.partitions_of(&now).await?;
+        rows.retain(|row| !cut.has(row));
+        let ended = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| self.archive_group(row, time))).await;
+        Ok(rows.into_iter().zip(ended).collect())
+    }
+
+    /// Has the leader of a group end a time, and the archive take everything up to there.
+    async fn archive_group(&self, row: &PartitionRow, time: Timestamp) -> Result<(), StepError> {
+        let order = ArchiveUpTo { partition: row.id, generation: row.generation, time };
+        let mut last = waiting(row, "none of its nodes is up");
+        for at in self.may_lead(row) {
+            let _one = self.members_at_once.acquire().await.expect("it is never closed");
+            match self.parts.members.archive_up_to(at, &order).await {
+                Ok(()) => return Ok(()),
+                // The leader has heard it.
+                Err(error @ CallError::UnderWay { .. }) => return Err(error.into()),
+                Err(error) => last = error.into(),
+            }
+        }
+        Err(last)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::{ClusterId, PartitionId};
+
+    fn part(lower: &[u8], upper: Option<&[u8]>) -> Part {
+        let source = Source {
+            cluster: ClusterId(1),
+            table: TableId(2),
+            partition: PartitionId(3),
+            time: Timestamp(4),
+        };
+        Part { lower: lower.to_vec(), upper: upper.map(<[u8]>::to_vec), source }
+    }
+
+    #[test]
+    fn parts_are_whole_only_if_they_have_each_key_once() {
+        let whole = [part(&[], Some(&[5])), part(&[5], Some(&[7, 1])), part(&[7, 1], None)];
+        assert!(tile(&whole) && tile(&[part(&[], None)]));
+        for wrong in [
+            vec![],
+            whole[1..].to_vec(),
+            whole[..2].to_vec(),
+            vec![whole[0].clone(), whole[2].clone()],
+            vec![whole[0].clone(), part(&[4], None)],
+            vec![part(&[], None), part(&[], None)],
+            vec![whole[0].clone(), part(&[5], Some(&[5])), part(&[5], None)],
+        ] {
+            assert!(!tile(&wrong), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn the_halves_of_a_partition_that_was_cut_are_in_the_cut() {
+        let row = |lower: &[u8], upper: Option<&[u8]>| {
+            let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
+            PartitionRow { lower, upper, ..PartitionRow::catalogue(Vec::new()) }
+        };
+        let mut cut = Cut::default();
+        assert!(!cut.has(&row(&[], Some(&[5]))));
+        for part in [part(&[], Some(&[5])), part(&[7], None)] {
+            cut.0.insert(part.lower.clone(), part);
+        }
+        for (lower, upper, is_in) in [
+            (&[][..], Some(&[2][..]), true),
+            (&[2], Some(&[5]), true),
+            (&[5], Some(&[7]), false),
+            (&[7], Some(&[9]), true),
+            (&[9], None, true),
+        ] {
+            assert_eq!(cut.has(&row(lower, upper)), is_in, "{lower:?}");
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Rows of partitions follow their groups: a group's own log decides who its members are, and its leader reports them.
+
+use crate::catalogue::Reign;
+use crate::limits::GROUPS_AT_ONCE;
+use crate::placement::NodeView;
+use crate::registry::reports::lists;
+use crate::together::all;
+use crate::{Control, ControlError, StepError};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{Generation, PartitionId, Seat};
+
+impl<D: Disk, R: Runtime> Control<D, R> {
+    /// Has the rows of all groups whose leaders have reported other members list these.
+    pub(crate) async fn follow_reports(&self, reign: Reign) -> Result<(), ControlError> {
+        let mut changed = self.reports.changed();
+        // Whoever is changing a group has its row follow afterwards.
+        changed.retain(|group| !self.changes.is_busy(group.partition));
+        for groups in changed.chunks(GROUPS_AT_ONCE) {
+            let _turn = self.turn().await?;
+            self.catalogue.check(reign)?;
+            let followed = groups.iter().map(|group| async move {
+                self.list(reign, group.partition, group.generation, &group.seats).await?;
+                self.reports.note_group(group, true);
+                Ok::<(), ControlError>(())
+            });
+            all(followed).await.into_iter().collect::<Result<(), _>>()?;
+        }
+        Ok(())
+    }
+
+    /// Has the row of one partition list the present members of its group.
+    pub(crate) async fn follow(
+        &self,
+        reign: Reign,
+        row: &PartitionRow,
+        seats: Vec<Seat>,
+    ) -> Result<(), StepError> {
+        let _turn = self.turn().await?;
+        self.catalogue.check(reign)?;
+        Ok(self.list(reign, row.id, row.generation, &seats).await?)
+    }
+
+    /// Has a row list these members, unless it knows of later ones. If it is gone, its table has been deleted.
+    async fn list(
+        &self,
+        reign: Reign,
+        id: PartitionId,
+        generation: Generation,
+        seats: &[Seat],
+    ) -> Result<(), ControlError> {
+        let row = self.catalogue.partition_row(id).await?.filter(|row| row.generation == generation);
+        let Some(row) = row.filter(|row| !lists(row, seats) && is_newer(seats, &row.replicas)) else {
+            return Ok(());
+        };
+        let node = |id| self.reports.node(id, self.parts.runtime.now_ns()).map(NodeView::from);
+        self.survey.note_members(&row, seats, node, self.now_ms());
+        let is_member = |member: &_| seats.iter().any(|seat| seat.member == *member);
+        let unmade = row.unmade.iter().copied().filter(is_member).collect();
+        let row = PartitionRow { replicas: seats.to_vec(), unmade, ..row };
+        self.catalogue.put_partition(reign, &row).await
+    }
+}
+
+/// Whether these members came after those: each new member of a group has a greater number than all before it.
+pub(crate) fn is_newer(seats: &[Seat], others: &[Seat]) -> bool {
+    let newest = |seats: &[Seat]| seats.iter().map(|seat| seat.member).max();
+    newest(seats) > newest(others)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_newer;
+    use evenkeel_model::{MemberId, MemberKind, NodeId, Place, Seat, ShardId};
+
+    #[test]
+    fn a_deposed_leader_brings_back_no_former_members() {
+        let seats = |numbers: &[u32]| {
+            let seat = |&number: &u32| Seat {
+                member: MemberId(number),
+                kind: MemberKind::Storage,
+                place: Place { node: NodeId(number), shard: ShardId(0) },
+            };
+            numbers.iter().map(seat).collect::<Vec<_>>()
+        };
+        assert!(is_newer(&seats(&[1, 2, 4]), &seats(&[1, 2, 3])));
+        assert!(is_newer(&seats(&[1, 2, 3]), &seats(&[1])), "a group has grown");
+        assert!(!is_newer(&seats(&[1, 2, 3]), &seats(&[1, 5, 3])));
+    }
+}

@@ -1,0 +1,453 @@
+//! How the cluster is: which partitions lack copies, and how fast the missing ones are made.
+
+use crate::catalogue::Reign;
+use crate::health::ReplicaIndex;
+use crate::limits::{ENDANGERED_MAX, PART_TO_COUNT};
+use crate::placement::is_full;
+use crate::registry::reports::{KnownNode, address_of};
+use crate::{Control, ControlError};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::{PartitionRow, TableStatus};
+use evenkeel_model::{MemberKind, NodeId, NodeLife, PartitionId, Seat, Slot, TableId};
+use evenkeel_paxos::MEMBERS_MAX;
+use evenkeel_wire::message::{
+    ClusterState, EndangeredPartition, HealingState, NodeState, Problems, ReplicaCondition, ShardLoad,
+};
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The last count of copies, and how far the missing ones are made.
+#[derive(Default)]
+pub(crate) struct Counted {
+    census: RefCell<Option<(Basis, Rc<Census>)>>,
+    progress: Cell<Progress>,
+    /// Nobody counts again before this time, unless asked to.
+    rests_until_ns: Cell<u64>,
+}
+
+/// What a count depends on: as long as this stays, another one would find the same.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Basis {
+    reign: Reign,
+    applied: Slot,
+    map_version: u64,
+    /// How many nodes were switched off while they were being drained. The map does not show that.
+    off: usize,
+    health_version: u64,
+}
+
+/// The copies of all partitions whose tables are there to stay.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Census {
+    /// How many copies a new partition gets.
+    wanted: usize,
+    /// How many partitions have no whole copy on a node that runs, how many have one, two, and three.
+    partitions: [u64; 4],
+    /// How many have a member with the recent log only.
+    stand_ins: u64,
+    /// Copies to be made.
+    left: u64,
+    on_nodes: HashMap<NodeId, CopiesOnNode>,
+    endangered: Vec<EndangeredPartition>,
+    /// Replicas on running nodes that do not count as copies.
+    pub problems: Problems,
+    pub table_names: HashMap<TableId, String>,
+}
+
+/// The cluster in a few numbers, as the leader of the catalogue has counted last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Overview {
+    /// How many partitions have no whole copy on a node that runs, how many have one, two, and three.
+    pub partitions: [u64; 4],
+    /// Copies to be made.
+    pub copies_missing: u64,
+    /// Replicas on running nodes that do not count as copies.
+    pub replicas_out_of_sync: u64,
+    /// How many nodes are in each life, in the order of [`NodeLife::ALL`].
+    pub nodes: [u64; NodeLife::ALL.len()],
+}
+
+/// What a node holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CopiesOnNode {
+    /// Members of groups.
+    pub all: u64,
+    /// Those that are the last copy of their partition.
+    pub last: u64,
+    /// Those without which their group would have lost most of its members for good.
+    pub deciding: u64,
+}
+
+/// How the number of missing copies has changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Progress {
+    left: u64,
+    /// The most that were missing since none was.
+    total: u64,
+    /// When that was so last.
+    began_ns: u64,
+}
+
+impl Census {
+    pub(crate) fn on_node(&self, id: NodeId) -> CopiesOnNode {
+        self.on_nodes.get(&id).copied().unwrap_or_default()
+    }
+
+    /// Counts one partition, with these members.
+    fn count(
+        &mut self,
+        row: &PartitionRow,
+        seats: &[Seat],
+        index: &ReplicaIndex,
+        life: impl Fn(NodeId) -> Option<NodeLife>,
+    ) {
+        let life = |seat: &Seat| life(seat.place.node).unwrap_or(NodeLife::Gone);
+        let runs = |seat: &&Seat| !matches!(life(seat), NodeLife::Down | NodeLife::Gone);
+        // A group that is there has most of its members. Those of a half are all noted until their cores were asked.
+        let unmade = if row.unmade.len() * 2 < row.replicas.len() { row.unmade.as_slice() } else { &[] };
+        let is_made = |seat: &&Seat| seat.kind == MemberKind::Storage && !unmade.contains(&seat.member);
+        let present = || seats.iter().filter(runs).filter(is_made);
+        let mut problems = index.problems(row.id, seats);
+        problems.retain(|problem| present().any(|seat| seat.place == problem.place));
+        // If all remaining replicas have just restarted, one of them is the most recent.
+        if problems.len() == present().count()
+            && let Some(at) =
+                problems.iter().position(|problem| problem.condition == ReplicaCondition::Starting)
+        {
+            problems.remove(at);
+        }
+        let condition =
+            |seat: &Seat| problems.iter().find(|one| one.place == seat.place).map(|one| one.condition);
+        let is_whole = |seat: &&Seat| is_made(seat) && condition(seat).is_none();
+        let votes = |seat: &&Seat| {
+            !matches!(condition(seat), Some(ReplicaCondition::Quarantined | ReplicaCondition::Snapshot))
+        };
+        let stays = |seat: &&Seat| is_whole(seat) && runs(seat) && life(seat) != NodeLife::Draining;
+        let voters = seats.iter().filter(runs).filter(votes).count();
+        let copies = seats.iter().filter(runs).filter(is_whole).count();
+        let staying = seats.iter().filter(stays).count();
+        let kept: Vec<&Seat> =
+            seats.iter().filter(is_whole).filter(|seat| life(seat) != NodeLife::Gone).collect();
+        for seat in seats {
+            let here = self.on_nodes.entry(seat.place.node).or_default();
+            here.all += 1;
+            here.last += u64::from(kept == [seat]);
+        }
+        self.partitions[copies.min(MEMBERS_MAX)] += 1;
+        self.stand_ins += u64::from(seats.iter().any(|seat| seat.kind == MemberKind::Log));
+        // A partition keeps its three members if a zone has lost all its nodes.
+        let wanted = if seats.len() > 1 { MEMBERS_MAX } else { self.wanted };
+        let missing = wanted.saturating_sub(staying);
+        self.left += missing as u64;
+        if missing > 0 {
+            let lost = seats.iter().filter(|seat| seat.kind == MemberKind::Storage && !stays(seat));
+            self.name(EndangeredPartition {
+                partition: row.id,
+                copies: copies as u8,
+                voters: voters as u8,
+                lost: lost.map(|seat| seat.place.node).collect(),
+            });
+        }
+        problems.into_iter().for_each(|problem| self.problems.add_replica(problem));
+    }
+
+    /// Counts the members without which a group would have lost most of them for good.
+    fn count_deciding(&mut self, seats: &[Seat], life: impl Fn(NodeId) -> Option<NodeLife>) {
+        let may_return = |seat: &&Seat| life(seat.place.node).is_some_and(|life| life != NodeLife::Gone);
+        let left: Vec<&Seat> = seats.iter().filter(may_return).collect();
+        if left.len().saturating_sub(1) * 2 > seats.len() {
+            return;
+        }
+        for seat in left {
+            self.on_nodes.entry(seat.place.node).or_default().deciding += 1;
+        }
+    }
+
+    /// Adds a partition to the endangered ones, of which the most endangered are kept.
+    fn name(&mut self, partition: EndangeredPartition) {
+        self.endangered.push(partition);
+        if self.endangered.len() >= 2 * ENDANGERED_MAX {
+            self.choose();
+        }
+    }
+
+    fn choose(&mut self) {
+        self.endangered.sort_by_key(|one| (one.copies, one.voters, one.partition));
+        self.endangered.truncate(ENDANGERED_MAX);
+    }
+}
+
+impl Progress {
+    fn note(&mut self, left: u64, now_ns: u64) {
+        if left == 0 {
+            *self = Progress::default();
+        } else if left >= self.total {
+            *self = Progress { left, total: left, began_ns: now_ns };
+        }
+        self.left = left;
+    }
+
+    fn state(&self, now_ns: u64) -> Option<HealingState> {
+        let Progress { left, total, began_ns } = *self;
+        let took_ms = now_ns.saturating_sub(began_ns) / 1_000_000;
+        let left_ms = took_ms.saturating_mul(left).checked_div(total - left);
+        (left > 0).then_some(HealingState { left, total, left_ms })
+    }
+}
+
+impl<D: Disk, R: Runtime> Control<D, R> {
+    /// How the cluster is.
+    ///
+    /// # Errors
+    /// If this member does not lead the catalogue.
+    pub async fn describe_cluster(&self) -> Result<ClusterState, ControlError> {
+        let census = self.current_census().await?;
+        Ok(self.state_of(&census))
+    }
+
+    /// A census that rests on reports from all running nodes.
+    pub(crate) async fn current_census(&self) -> Result<Rc<Census>, ControlError> {
+        let reign = self.catalogue.reign()?;
+        self.is_heard_in(reign)?;
+        self.until_reported().await;
+        self.count_copies(reign).await
+    }
+
+    pub(crate) fn state_of(&self, census: &Census) -> ClusterState {
+        let (now_ns, now_ms) = (self.parts.runtime.now_ns(), self.now_ms());
+        let known = self.reports.nodes(now_ns);
+        let full: Vec<String> = known.iter().filter_map(without_room).collect();
+        let nodes = known.into_iter().map(|node| NodeState {
+            address: address_of(&node.row),
+            life: node.life,
+            life_ms: (node.row.since_ms > 0).then(|| now_ms.saturating_sub(node.row.since_ms)),
+            silent_ms: node.silent_ns / 1_000_000,
+            copies: census.on_node(node.row.id).all,
+            load: node.shards.iter().fold(ShardLoad::default(), |sum, shard| ShardLoad {
+                used_bytes: sum.used_bytes.saturating_add(shard.used_bytes),
+                free_bytes: sum.free_bytes.saturating_add(shard.free_bytes),
+                partitions: sum.partitions.saturating_add(shard.partitions),
+                leaders: sum.leaders.saturating_add(shard.leaders),
+                traffic: sum.traffic.saturating_add(shard.traffic),
+            }),
+        });
+        ClusterState {
+            nodes: nodes.collect(),
+            copies_wanted: census.wanted as u8,
+            partitions: census.partitions,
+            stand_ins: census.stand_ins,
+            healing: self.counted.progress.get().state(now_ns),
+            endangered: census.endangered.clone(),
+            waiting: self.reports.waiting().into_iter().chain(full).chain(self.restores.lines()).collect(),
+            replace_after_ms: (self.parts.replace_after)().as_millis() as u64,
+        }
+    }
+
+    /// The cluster in a few numbers; nothing if this member does not lead the catalogue, or has not counted yet.
+    pub fn overview(&self) -> Option<Overview> {
+        let reign = self.catalogue.reign().ok()?;
+        let counted = self.counted.census.borrow();
+        let (_, census) = counted.as_ref().filter(|(basis, _)| basis.reign == reign)?;
+        let nodes = self.reports.nodes(self.parts.runtime.now_ns());
+        let living = |life: NodeLife| nodes.iter().filter(|node| node.life == life).count() as u64;
+        Some(Overview {
+            partitions: census.partitions,
+            copies_missing: census.left,
+            replicas_out_of_sync: census.problems.replica_count,
+            nodes: NodeLife::ALL.map(living),
+        })
+    }
+
+    /// Counts copies now and then, so that it is known how fast missing ones are made.
+    pub(crate) async fn keep_count(&self, reign: Reign) -> Result<(), ControlError> {
+        let began_ns = self.parts.runtime.now_ns();
+        if began_ns < self.counted.rests_until_ns.get() || self.awaits_reports() {
+            return Ok(());
+        }
+        self.count_copies(reign).await?;
+        let now_ns = self.parts.runtime.now_ns();
+        let rest = Duration::from_nanos(now_ns - began_ns) * PART_TO_COUNT;
+        self.counted.rests_until_ns.set(now_ns + rest.as_nanos() as u64);
+        Ok(())
+    }
+
+    /// The copies of all partitions; counted anew if something has changed since the last time.
+    pub(crate) async fn count_copies(&self, reign: Reign) -> Result<Rc<Census>, ControlError> {
+        let partition = self.catalogue.partition();
+        let (applied, map_version) = (partition.applied(), self.reports.map().version);
+        let nodes = self.reports.nodes(self.parts.runtime.now_ns());
+        let off = nodes.iter().filter(|node| node.is_off()).count();
+        let health_version = self.health.refresh(self.parts.runtime.now_ns());
+        let basis = Basis { reign, applied, map_version, off, health_version };
+        let known = self.counted.census.borrow().clone().filter(|(known, _)| *known == basis);
+        let census = match known {
+            Some((_, census)) => census,
+            None => Rc::new(self.count_anew().await?),
+        };
+        // What was counted may have been outdated by another leader, whose reign has begun.
+        self.catalogue.check(reign)?;
+        self.counted.census.replace(Some((basis, census.clone())));
+        let mut progress = self.counted.progress.get();
+        progress.note(census.left, self.parts.runtime.now_ns());
+        self.counted.progress.set(progress);
+        Ok(census)
+    }
+
+    async fn count_anew(&self) -> Result<Census, ControlError> {
+        let tables = self.catalogue.tables().await?;
+        let stays = tables.iter().filter(|table| table.status != TableStatus::Deleting);
+        let mut stays: HashMap<TableId, TableStatus> = stays.map(|table| (table.id, table.status)).collect();
+        stays.insert(TableId::CATALOGUE, TableStatus::Active);
+        let rows = self.catalogue.partitions().await?;
+        let nodes = self.reports.nodes(self.parts.runtime.now_ns());
+        let life = |node: &KnownNode| if node.is_off() { NodeLife::Down } else { node.life };
+        let lives: HashMap<NodeId, NodeLife> = nodes.iter().map(|node| (node.row.id, life(node))).collect();
+        let mut census = Census { wanted: copies_wanted(&nodes), ..Census::default() };
+        let changed = self.reports.changed().into_iter().map(|group| (group.partition, group.seats));
+        let changed: HashMap<PartitionId, Vec<Seat>> = changed.collect();
+        let index = self.health.index();
+        census.table_names = tables.into_iter().map(|table| (table.id, table.name)).collect();
+        for row in &rows {
+            let Some(status) = stays.get(&row.table) else { continue };
+            let seats = changed.get(&row.id).unwrap_or(&row.replicas);
+            census.count(row, seats, &index, |id| lives.get(&id).copied());
+            // A table that is being made holds nothing yet, and is laid out again if it has lost too much.
+            if *status == TableStatus::Active {
+                census.count_deciding(seats, |id| lives.get(&id).copied());
+            }
+        }
+        census.choose();
+        let there: HashSet<PartitionId> = rows.iter().map(|row| row.id).collect();
+        self.reports.keep_groups(|id| there.contains(&id));
+        Ok(census)
+    }
+}
+
+/// What is to be said of a node that is up and takes no more copies, or not on all its shards.
+fn without_room(node: &KnownNode) -> Option<String> {
+    let full = node.shards.iter().filter(|load| is_full(load)).count();
+    let (id, all) = (node.row.id, node.shards.len());
+    let where_so = if full < all { format!(" on {full} of its {all} shards") } else { String::new() };
+    let is_so = full > 0 && node.life == NodeLife::Up;
+    is_so.then(|| format!("node {id} has no space for more replicas{where_so}"))
+}
+
+/// How many copies a partition gets on these nodes, those that are on their way up among them.
+pub(crate) fn copies_wanted(nodes: &[KnownNode]) -> usize {
+    let there = nodes.iter().filter(|node| node.life != NodeLife::Gone);
+    let zones: HashSet<&str> = there.map(|node| node.row.zone.as_str()).collect();
+    if zones.len() < MEMBERS_MAX { 1 } else { MEMBERS_MAX }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::{MemberId, Place, ShardId};
+
+    /// A partition with members on these nodes; the last one keeps the recent log only, if said so.
+    fn row(id: u64, nodes: &[u32], stands_in: bool) -> PartitionRow {
+        let seat = |(at, &node): (usize, &u32)| Seat {
+            member: MemberId(at as u32 + 1),
+            kind: if stands_in && at + 1 == nodes.len() { MemberKind::Log } else { MemberKind::Storage },
+            place: Place { node: NodeId(node), shard: ShardId(0) },
+        };
+        let seats = nodes.iter().enumerate().map(seat).collect();
+        PartitionRow { id: PartitionId(id), ..PartitionRow::catalogue(seats) }
+    }
+
+    /// Nodes 1 to 4 are up, 5 is down, 6 is drained, 7 is gone, and 8 unknown.
+    fn life(node: NodeId) -> Option<NodeLife> {
+        match node.0 {
+            1..=4 => Some(NodeLife::Up),
+            5 => Some(NodeLife::Down),
+            6 => Some(NodeLife::Draining),
+            7 => Some(NodeLife::Gone),
+            _ => None,
+        }
+    }
+
+    fn census(rows: &[PartitionRow]) -> Census {
+        let mut census = Census { wanted: 3, ..Census::default() };
+        rows.iter().for_each(|row| census.count(row, &row.replicas, &ReplicaIndex::default(), life));
+        census.choose();
+        census
+    }
+
+    #[test]
+    fn copies_count_where_they_run_and_are_missing_where_they_cannot_stay() {
+        let unmade = PartitionRow { unmade: vec![MemberId(2)], ..row(5, &[1, 2, 3], false) };
+        let rows = [
+            row(1, &[1, 2, 3], false),
+            row(2, &[1, 2, 5], false),
+            row(3, &[1, 6, 3], false),
+            row(4, &[1, 5, 4], true),
+            unmade,
+            row(6, &[7, 5, 8], false),
+        ];
+        let found = census(&rows);
+        assert_eq!((found.partitions, found.stand_ins, found.left), ([1, 1, 2, 2], 1, 8));
+        let named: Vec<(u64, u8, u8)> =
+            found.endangered.iter().map(|one| (one.partition.0, one.copies, one.voters)).collect();
+        assert_eq!(named, [(6, 0, 0), (4, 1, 2), (2, 2, 2), (5, 2, 3), (3, 3, 3)]);
+        assert_eq!(found.endangered[0].lost, [NodeId(7), NodeId(5), NodeId(8)]);
+        assert_eq!(found.endangered[1].lost, [NodeId(5)]);
+        assert_eq!(found.on_node(NodeId(5)), CopiesOnNode { all: 3, last: 1, deciding: 0 });
+        assert_eq!((found.on_node(NodeId(1)).last, found.on_node(NodeId(9))), (0, CopiesOnNode::default()));
+    }
+
+    #[test]
+    fn a_member_decides_if_most_of_its_group_would_be_gone_without_it() {
+        let mut census = Census::default();
+        for nodes in [&[1, 5, 7][..], &[1, 2, 5], &[6], &[7, 7, 5]] {
+            census.count_deciding(&row(1, nodes, false).replicas, life);
+        }
+        let deciding = [1, 2, 5, 6, 7].map(|node| census.on_node(NodeId(node)).deciding);
+        assert_eq!(deciding, [1, 0, 2, 1, 0]);
+    }
+
+    #[test]
+    fn the_halves_of_a_partition_lack_nothing_because_nobody_has_asked_for_their_members_yet() {
+        let whole = row(1, &[1, 2, 3], false);
+        let unmade = whole.replicas.iter().map(|seat| seat.member).collect();
+        assert_eq!(census(&[PartitionRow { unmade, ..whole }]).partitions, [0, 0, 0, 1]);
+    }
+
+    #[test]
+    fn a_partition_lacks_copies_also_if_a_zone_has_no_node_any_more() {
+        let mut census = Census { wanted: 1, ..Census::default() };
+        for row in [row(1, &[1, 2, 7], false), row(2, &[1], false)] {
+            census.count(&row, &row.replicas, &ReplicaIndex::default(), life);
+        }
+        assert_eq!((census.left, census.endangered.len()), (1, 1));
+    }
+
+    #[test]
+    fn the_most_endangered_of_many_partitions_are_named() {
+        let mut rows: Vec<PartitionRow> = (1..100).map(|id| row(id, &[1, 2, 5], false)).collect();
+        rows.push(row(100, &[1, 5, 7], false));
+        let found = census(&rows);
+        assert_eq!(
+            (found.endangered.len(), found.endangered[0].partition),
+            (ENDANGERED_MAX, PartitionId(100))
+        );
+        assert_eq!((found.endangered[1].partition, found.left), (PartitionId(1), 101));
+    }
+
+    #[test]
+    fn the_rest_takes_as_long_for_each_copy_as_those_before() {
+        let (mut progress, second) = (Progress::default(), 1_000_000_000);
+        progress.note(0, second);
+        assert_eq!(progress.state(second), None);
+        progress.note(50, 2 * second);
+        progress.note(100, 3 * second);
+        progress.note(100, 10 * second);
+        let state = |left, left_ms| Some(HealingState { left, total: 100, left_ms });
+        assert_eq!(progress.state(10 * second), state(100, None), "nobody has made one yet");
+        progress.note(75, 15 * second);
+        assert_eq!(progress.state(15 * second), state(75, Some(15_000)));
+        progress.note(0, 20 * second);
+        assert_eq!(progress.state(20 * second), None);
+    }
+}

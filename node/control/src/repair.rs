@@ -1,0 +1,168 @@
+//! Healing: the cluster gets by itself to where placement wants it.
+//!
+//! Beside the leader of the catalogue, about once a second:
+//!
+//! 1. Rows follow what the leaders of groups report ([`row_sync`](crate::groups::row_sync)).
+//! 2. The rows and reports become a view of the cluster ([`survey`](crate::repair::survey)).
+//! 3. [`plan`] says what should be done now, the most endangered groups first.
+//! 4. Each step is a task that gives an order to the group's leader until it is carried out.
+//!
+//! Steps that have not ended are part of the next view, so plans fit together. Nothing of this is durable: the next
+//! leader of the catalogue looks at the cluster and goes on from there.
+
+pub(crate) mod flapping;
+pub(crate) mod survey;
+
+use crate::background::timed;
+use crate::catalogue::Reign;
+use crate::groups::reconfiguration::{Hold, Order};
+use crate::limits::{HEAL_EVERY, PART_TO_PLAN, STEPS_AT_ONCE};
+use crate::placement::{NodeView, PlacementLimits, Step, View, plan};
+use crate::{Control, ControlError, StepError};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{MemberKind, NodeId, NodeLife, Seat};
+use evenkeel_partition::Job;
+use evenkeel_paxos::MEMBERS_MAX;
+use evenkeel_wire::message::{GrowGroup, PassLead, ReplaceMember};
+use std::collections::HashSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+impl<D: Disk, R: Runtime> Control<D, R> {
+    /// Heals for as long as this reign lasts.
+    pub(crate) fn heal_in_background(self: &Rc<Self>, reign: Reign) {
+        let control = Rc::clone(self);
+        self.parts.runtime.spawn(async move {
+            let _end = control.begin_work();
+            let retry = control.retry();
+            while !control.closing.get() && control.catalogue.check(reign).is_ok() {
+                let took = control.heal(reign).await.map_err(|error| format!("planning repairs: {error}"));
+                retry.record(&took);
+                let pause = HEAL_EVERY.max(took.unwrap_or_default() * PART_TO_PLAN);
+                let deposed = control.catalogue.partition().until_leading(false);
+                if control.parts.runtime.within(pause, deposed).await.is_some() {
+                    return;
+                }
+            }
+        });
+    }
+
+    /// Looks at the cluster once, and begins what should be done; yields how long the core was busy finding that out.
+    async fn heal(self: &Rc<Self>, reign: Reign) -> Result<Duration, ControlError> {
+        self.follow_reports(reign).await?;
+        let basis = (self.catalogue.partition().applied(), self.reports.map().version);
+        let began_ns = self.parts.runtime.now_ns();
+        if self.survey.is_at_rest(basis, began_ns, |id| self.reports.group(id).is_some()) {
+            return Ok(Duration::ZERO);
+        }
+        let planning = async {
+            let view = self.view().await?;
+            self.catalogue.check(reign)?;
+            let replace_after_ms = (self.parts.replace_after)().as_millis() as u64;
+            let plan = plan(&view, &PlacementLimits { replace_after_ms, ..PlacementLimits::default() });
+            Ok::<_, ControlError>((view, plan))
+        };
+        let (planned, took) = timed(&self.parts.runtime, planning).await;
+        let (view, plan) = planned?;
+        if plan.steps.is_empty() && plan.waiting.is_empty() && is_whole(&view) {
+            self.survey.rest(basis, began_ns, &view.groups);
+        }
+        self.reports.explain(plan.waiting.iter().map(ToString::to_string).collect());
+        let most = STEPS_AT_ONCE.saturating_sub(view.under_way.len());
+        for step in plan.steps.into_iter().take(most) {
+            let Some(hold) = self.hold(step.partition(), Some(step)) else { continue };
+            let control = Rc::clone(self);
+            self.parts.runtime.spawn(async move {
+                let _end = control.begin_work();
+                let taken = control.take_step(reign, step, &hold).await;
+                // Moving a leader is optional, and may be refused for as long as the partition is busy.
+                if !matches!(step, Step::Lead { .. }) {
+                    control.parts.shard.health().record(Job::Membership, step.partition(), &taken);
+                }
+                if let Err(error) = taken {
+                    // The next plan takes it up again, or does without.
+                    control.survey.note_failure(&step, control.now_ms());
+                    tracing::debug!(?step, %error, "a repair step failed");
+                }
+            });
+        }
+        Ok(took)
+    }
+
+    async fn take_step(&self, reign: Reign, step: Step, hold: &Hold<D, R>) -> Result<(), StepError> {
+        let Some(row) = self.catalogue.partition_row(step.partition()).await? else { return Ok(()) };
+        let (partition, generation) = (row.id, row.generation);
+        let order = match step {
+            Step::Replace { lost, to, kind, .. } => {
+                // Whoever reads this wants to tell healing from moves.
+                let is_log = |seat: &Seat| seat.member == lost && seat.kind == MemberKind::Log;
+                let was = if row.replicas.iter().any(is_log) { "log replica" } else { "copy" };
+                tracing::debug!(
+                    "partition {partition} gets a new replica on {to}, replacing member {lost} ({was})"
+                );
+                Order::Replace(ReplaceMember { partition, generation, lost, to, kind })
+            }
+            Step::Grow { to, .. } => {
+                tracing::debug!(
+                    "partition {partition} grows to three replicas, adding {} and {}",
+                    to[0],
+                    to[1]
+                );
+                Order::Grow(GrowGroup { partition, generation, to })
+            }
+            Step::Lead { member, .. } => Order::Lead(PassLead { partition, generation, to: member }),
+        };
+        self.carry_out(reign, &row, &order, hold).await
+    }
+}
+
+/// Whether nothing is being done, and nothing will have to be done just because time passes. Nodes without members do
+/// not matter: those that were removed stay on record for ever.
+fn is_whole(view: &View) -> bool {
+    let is_up = |node: &&NodeView| node.life == NodeLife::Up;
+    let up: HashSet<NodeId> = view.nodes.iter().filter(is_up).map(|node| node.id).collect();
+    let mut seats = view.groups.iter().flat_map(|group| &group.seats);
+    view.under_way.is_empty()
+        // A smaller group may have to grow as soon as its leader is heard.
+        && view.groups.iter().all(|group| group.leader.is_some() || group.seats.len() == MEMBERS_MAX)
+        && seats.all(|seat| seat.kind == MemberKind::Storage && up.contains(&seat.place.node))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::placement::GroupView;
+    use evenkeel_model::{MemberId, Place, ShardId};
+
+    fn node(id: u32, life: NodeLife) -> NodeView {
+        NodeView { id: NodeId(id), zone: "a".to_owned(), shards: Vec::new(), life, since_ms: 0 }
+    }
+
+    fn seat(id: u32) -> Seat {
+        let place = Place { node: NodeId(id), shard: ShardId(0) };
+        Seat { member: MemberId(id), kind: MemberKind::Storage, place }
+    }
+
+    #[test]
+    fn a_cluster_is_at_rest_whatever_became_of_nodes_that_hold_nothing() {
+        let group = GroupView { seats: vec![seat(1)], leader: Some(MemberId(1)), ..GroupView::default() };
+        let is_whole = |own, other| {
+            let nodes = vec![node(1, own), node(2, other)];
+            is_whole(&View { nodes, groups: vec![group.clone()], ..View::default() })
+        };
+        for life in NodeLife::ALL {
+            assert!(is_whole(NodeLife::Up, life), "{life}");
+            assert_eq!(is_whole(life, NodeLife::Up), life == NodeLife::Up, "{life}");
+        }
+    }
+
+    #[test]
+    fn only_a_group_that_may_have_to_grow_is_waited_for() {
+        let is_whole = |members| {
+            let groups = vec![GroupView { seats: (1..=members).map(seat).collect(), ..GroupView::default() }];
+            let nodes = (1..=members).map(|id| node(id, NodeLife::Up)).collect();
+            is_whole(&View { nodes, groups, ..View::default() })
+        };
+        assert_eq!((is_whole(1), is_whole(3)), (false, true));
+    }
+}

@@ -1,0 +1,309 @@
+//! The cluster as placement sees it: the rows of the catalogue, with what shards report of themselves and their groups.
+
+use crate::limits::{COPY_EXPECTED_FOR, GROUPS_PLANNED_MAX, HEAL_EVERY_AT_REST, LEAD_AGAIN_AFTER};
+use crate::placement::{GroupView, NodeView, Step, View};
+use crate::registry::reports::KnownNode;
+use crate::repair::flapping::Ailing;
+use crate::{Control, ControlError};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::{PartitionRow, TableStatus};
+use evenkeel_model::{
+    Generation, MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat, Slot, TableId,
+};
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+/// What is remembered from one look at the cluster to the next.
+#[derive(Default)]
+pub(crate) struct Survey {
+    ailing: RefCell<Ailing>,
+    /// The copies for which log replicas stand in.
+    formers: RefCell<HashMap<PartitionId, Former>>,
+    /// Members that could not take the lead of their groups, and when, in milliseconds since the Unix epoch.
+    unready: RefCell<HashMap<PartitionId, (MemberId, u64)>>,
+    /// If not all groups can be looked at, those behind this one are next.
+    turn: Cell<PartitionId>,
+    rest: RefCell<Option<Rest>>,
+}
+
+/// What is left of the last look at a cluster without needs.
+struct Rest {
+    basis: Basis,
+    /// When the next look is due all the same.
+    until_ns: u64,
+    /// The groups whose leaders had not reported. Each shard tells of a few a second, so that may take minutes.
+    unheard: Vec<PartitionId>,
+}
+
+/// A copy for which a log replica stands in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Former {
+    /// Where it is, or was. A new leader of the catalogue does not know that.
+    place: Option<Place>,
+    /// When its group was found to do without it, in milliseconds since the Unix epoch.
+    lost_ms: u64,
+}
+
+/// How far the catalogue is applied, and the version of the map of nodes.
+type Basis = (Slot, u64);
+
+impl Survey {
+    /// Another reign begins. Of copies that were lost long ago, others may have seen some come back and go again.
+    pub(crate) fn begin(&self, now_ms: u64) {
+        let expected_ms = COPY_EXPECTED_FOR.as_millis() as u64;
+        let is_recent = |former: &Former| now_ms.saturating_sub(former.lost_ms) < expected_ms;
+        self.formers.borrow_mut().retain(|_, former| is_recent(former));
+    }
+
+    /// Takes note of the new members of a group whose row lists others.
+    pub(crate) fn note_members(
+        &self,
+        row: &PartitionRow,
+        seats: &[Seat],
+        node: impl Fn(NodeId) -> Option<NodeView>,
+        now_ms: u64,
+    ) {
+        let mut formers = self.formers.borrow_mut();
+        let Some(log) = seats.iter().find(|seat| seat.kind == MemberKind::Log) else {
+            formers.remove(&row.id);
+            return;
+        };
+        // The row may have missed a move too. A log replica stands in for a member of its own zone.
+        let zone = |seat: &Seat| node(seat.place.node).map(|node| node.zone);
+        let lost = row.replicas.iter().find(|seat| !seats.contains(seat) && zone(seat) == zone(log));
+        if let Some(lost) = lost.filter(|lost| lost.kind == MemberKind::Storage) {
+            formers.insert(row.id, Former { place: Some(lost.place), lost_ms: now_ms });
+            match node(lost.place.node).map(|node| node.life) {
+                Some(NodeLife::Up) => self.ailing.borrow_mut().note(lost.place.node, now_ms),
+                Some(NodeLife::Suspect) => self.ailing.borrow_mut().note_stop(lost.place.node, now_ms),
+                _ => {}
+            }
+        }
+    }
+
+    /// A step of a plan was not taken.
+    pub(crate) fn note_failure(&self, step: &Step, now_ms: u64) {
+        if let Step::Lead { partition, member } = *step {
+            self.unready.borrow_mut().insert(partition, (member, now_ms));
+        }
+    }
+
+    /// The copy for which a log replica of this group stands in, if there is one.
+    fn former(&self, row: &PartitionRow, now_ms: u64) -> Option<Former> {
+        let has_log = row.replicas.iter().any(|seat| seat.kind == MemberKind::Log);
+        let unknown = Former { place: None, lost_ms: now_ms };
+        has_log.then(|| *self.formers.borrow_mut().entry(row.id).or_insert(unknown))
+    }
+
+    /// Whether nothing has changed since the cluster lacked nothing. It is a change when the last leader is heard.
+    pub(crate) fn is_at_rest(
+        &self,
+        basis: Basis,
+        now_ns: u64,
+        is_heard: impl Fn(PartitionId) -> bool,
+    ) -> bool {
+        let mut rest = self.rest.borrow_mut();
+        let goes_on = rest.as_mut().is_some_and(|rest| {
+            let waited = !rest.unheard.is_empty();
+            while rest.unheard.pop_if(|id| is_heard(*id)).is_some() {}
+            rest.basis == basis && now_ns < rest.until_ns && !(waited && rest.unheard.is_empty())
+        });
+        if !goes_on {
+            *rest = None;
+        }
+        goes_on
+    }
+
+    /// The cluster lacks nothing, as far as is known of these groups.
+    pub(crate) fn rest(&self, basis: Basis, now_ns: u64, groups: &[GroupView]) {
+        let unheard = groups.iter().filter(|group| group.leader.is_none()).map(|group| group.id).collect();
+        let until_ns = now_ns + HEAL_EVERY_AT_REST.as_nanos() as u64;
+        self.rest.replace(Some(Rest { basis, until_ns, unheard }));
+    }
+
+    /// Leaves out groups if there are too many for one plan. Those that may lack something stay; the others have their
+    /// turn, so that in the end each was looked at.
+    fn choose(&self, groups: &mut Vec<GroupView>, most: usize, may_lack: impl Fn(&GroupView) -> bool) {
+        if groups.len() <= most {
+            return;
+        }
+        let (mut urgent, mut others): (Vec<GroupView>, Vec<GroupView>) =
+            std::mem::take(groups).into_iter().partition(may_lack);
+        urgent.truncate(most);
+        let first = others.partition_point(|group| group.id <= self.turn.get());
+        others.rotate_left(first);
+        others.truncate(most - urgent.len());
+        others.last().into_iter().for_each(|last| self.turn.set(last.id));
+        urgent.append(&mut others);
+        *groups = urgent;
+    }
+}
+
+impl<D: Disk, R: Runtime> Control<D, R> {
+    /// All nodes on record, as they are now.
+    pub(crate) fn node_views(&self) -> Vec<NodeView> {
+        let nodes = self.reports.nodes(self.parts.runtime.now_ns());
+        nodes.into_iter().map(|known| self.node_view(known)).collect()
+    }
+
+    /// A node as placement sees it: one that keeps losing members is not as good as it says.
+    pub(crate) fn node_view(&self, known: KnownNode) -> NodeView {
+        let mut view = NodeView::from(known);
+        if view.life == NodeLife::Up {
+            let mut ailing = self.survey.ailing.borrow_mut();
+            (view.life, view.since_ms) =
+                ailing.life(view.id, view.since_ms, self.now_ms(), (self.parts.replace_after)());
+        }
+        view
+    }
+
+    /// The cluster as it is now. Groups without a table are left out: they are being made, or removed.
+    pub(crate) async fn view(&self) -> Result<View, ControlError> {
+        let tables = self.catalogue.tables().await?;
+        let mut tables: HashMap<TableId, TableStatus> =
+            tables.into_iter().map(|table| (table.id, table.status)).collect();
+        tables.insert(TableId::CATALOGUE, TableStatus::Active);
+        let rows = self.catalogue.partitions().await?;
+        let (now_ms, survey) = (self.now_ms(), &self.survey);
+        let overdue_after = (self.parts.replace_after)().saturating_add(COPY_EXPECTED_FOR);
+        let under_way = self.changes.steps();
+        let steps: HashSet<PartitionId> = under_way.iter().map(|step| step.partition()).collect();
+        let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < LEAD_AGAIN_AFTER.as_millis() as u64;
+        survey.unready.borrow_mut().retain(|_, (_, at_ms)| is_recent(*at_ms));
+        // A new replica of these might crash its node too.
+        let quarantined = self.quarantined();
+        let group = |row: PartitionRow| {
+            let status = tables.get(&row.table)?;
+            let known = self.reports.group(row.id).filter(|known| known.generation == row.generation);
+            let is_held = self.changes.is_busy(row.id) && !steps.contains(&row.id);
+            // One that has begun with content gets its other members before anybody relies on it.
+            let grows = *status == TableStatus::Creating && row.generation == Generation::WITH_CONTENT;
+            let is_open = *status == TableStatus::Active || grows;
+            let former = survey.former(&row, now_ms);
+            let lost_for = former.map(|former| Duration::from_millis(now_ms.saturating_sub(former.lost_ms)));
+            Some(GroupView {
+                id: row.id,
+                bytes: known.as_ref().map_or(0, |known| known.bytes),
+                leader: known.as_ref().map(|known| known.leader),
+                needs_copy_soon: known.as_ref().is_some_and(|known| known.needs_copy_soon),
+                traffic: known.map_or(0, |known| known.traffic),
+                is_busy: !is_open || is_held || quarantined.contains(&row.id),
+                unready: survey.unready.borrow().get(&row.id).map(|&(member, _)| member),
+                former: former.and_then(|former| former.place),
+                is_lost_lately: lost_for.is_some_and(|lost_for| lost_for < COPY_EXPECTED_FOR),
+                is_overdue: lost_for.is_some_and(|lost_for| lost_for >= overdue_after),
+                seats: row.replicas,
+            })
+        };
+        let mut groups: Vec<GroupView> = rows.into_iter().filter_map(group).collect();
+        let there: HashSet<PartitionId> = groups.iter().map(|group| group.id).collect();
+        survey.formers.borrow_mut().retain(|id, _| there.contains(id));
+        let nodes = self.node_views();
+        let is_up = |node: &&NodeView| node.life == NodeLife::Up;
+        let up: HashSet<NodeId> = nodes.iter().filter(is_up).map(|node| node.id).collect();
+        let is_partial = groups.len() > GROUPS_PLANNED_MAX;
+        survey.choose(&mut groups, GROUPS_PLANNED_MAX, |group| {
+            let is_well = |seat: &Seat| seat.kind == MemberKind::Storage && up.contains(&seat.place.node);
+            group.seats.len() == 1 || !group.seats.iter().all(is_well)
+        });
+        Ok(View { nodes, groups, is_partial, under_way, now_ms })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::ShardId;
+
+    fn seat(member: u32, node: u32, kind: MemberKind) -> Seat {
+        let place = Place { node: NodeId(node), shard: ShardId(0) };
+        Seat { member: MemberId(member), kind, place }
+    }
+
+    fn row(seats: Vec<Seat>) -> PartitionRow {
+        PartitionRow { id: PartitionId(7), ..PartitionRow::catalogue(seats) }
+    }
+
+    fn up(id: NodeId, zone: u32) -> Option<NodeView> {
+        Some(NodeView { id, zone: zone.to_string(), shards: Vec::new(), life: NodeLife::Up, since_ms: 0 })
+    }
+
+    #[test]
+    fn a_copy_that_has_moved_is_not_taken_for_the_one_that_is_lost() {
+        let survey = Survey::default();
+        let copies = [1, 2, 3].map(|id| seat(id, id, MemberKind::Storage));
+        let (moved, log) = (seat(4, 4, MemberKind::Storage), seat(5, 5, MemberKind::Log));
+        survey.note_members(&row(copies.to_vec()), &[moved, log, copies[2]], |id| up(id, id.0 % 3), 1000);
+        let former = survey.former(&row(vec![moved, log, copies[2]]), 2000);
+        assert_eq!(former, Some(Former { place: Some(copies[1].place), lost_ms: 1000 }));
+    }
+
+    #[test]
+    fn the_place_of_a_lost_copy_is_known_until_there_is_another_one() {
+        let survey = Survey::default();
+        let former = || {
+            let former = survey.formers.borrow().get(&PartitionId(7)).copied();
+            former.map(|former| (former.place.map(|place| place.node.0), former.lost_ms))
+        };
+        let copies = [1, 2, 3].map(|id| seat(id, id, MemberKind::Storage));
+        let with = |third| vec![copies[0], copies[1], third];
+        let (log, moved) = (seat(4, 4, MemberKind::Log), seat(5, 5, MemberKind::Log));
+        let up = |id: NodeId| up(id, id.0.min(3));
+        survey.note_members(&row(copies.to_vec()), &with(log), up, 1000);
+        assert_eq!(former(), Some((Some(3), 1000)));
+        survey.note_members(&row(with(log)), &with(moved), up, 2000);
+        assert_eq!(former(), Some((Some(3), 1000)), "a log replica that moves on is no copy");
+        let since_ms = |node| {
+            let mut ailing = survey.ailing.borrow_mut();
+            ailing.life(NodeId(node), 0, 3000, Duration::ZERO).1
+        };
+        assert_eq!((since_ms(3), since_ms(4)), (1000, 0), "one has lost a copy although it was up");
+        survey.note_members(&row(with(moved)), &with(seat(6, 6, MemberKind::Storage)), up, 3000);
+        assert_eq!(former(), None);
+
+        let successor = Survey::default();
+        let unknown = Some(Former { place: None, lost_ms: 4000 });
+        let found = [4000, 5000].map(|now_ms| successor.former(&row(with(log)), now_ms));
+        assert_eq!(found, [unknown; 2], "the next leader of the catalogue has to find out");
+        assert_eq!(successor.former(&row(copies.to_vec()), 5000), None);
+        let later_ms = 4000 + COPY_EXPECTED_FOR.as_millis() as u64;
+        for (begins_ms, lost_ms) in [(later_ms - 1, 4000), (later_ms, later_ms)] {
+            successor.begin(begins_ms);
+            let found = successor.former(&row(with(log)), begins_ms);
+            assert_eq!(found, Some(Former { place: None, lost_ms }), "another reign begins at {begins_ms}");
+        }
+    }
+
+    #[test]
+    fn rest_ends_with_a_change_with_its_time_or_when_the_last_leader_is_heard() {
+        let (survey, basis) = (Survey::default(), (Slot(9), 1));
+        let group = |id, leader| GroupView { id: PartitionId(id), leader, ..GroupView::default() };
+        let groups = [group(1, Some(MemberId(1))), group(2, None), group(3, None)];
+        let is_at_rest = |heard: &[u64]| survey.is_at_rest(basis, 0, |id| heard.contains(&id.0));
+        survey.rest(basis, 0, &groups);
+        assert!(is_at_rest(&[1]) && is_at_rest(&[1, 3]));
+        assert!(!is_at_rest(&[1, 2, 3]));
+        assert!(!is_at_rest(&[1, 2, 3]), "until a look has found nothing to do");
+
+        let until_ns = HEAL_EVERY_AT_REST.as_nanos() as u64;
+        for (then, now_ns, goes_on) in
+            [(basis, until_ns - 1, true), (basis, until_ns, false), ((Slot(10), 1), 0, false)]
+        {
+            survey.rest(basis, 0, &groups[..1]);
+            assert_eq!(survey.is_at_rest(then, now_ns, |_| true), goes_on, "{then:?} at {now_ns}");
+        }
+    }
+
+    #[test]
+    fn of_too_many_groups_each_has_its_turn_and_those_that_lack_something_always_do() {
+        let survey = Survey::default();
+        let group = |id| GroupView { id: PartitionId(id), ..GroupView::default() };
+        let rounds = || {
+            let mut groups: Vec<GroupView> = (1..=7).map(group).collect();
+            survey.choose(&mut groups, 4, |group| group.id == PartitionId(5));
+            groups.iter().map(|group| group.id.0).collect::<Vec<_>>()
+        };
+        assert_eq!((rounds(), rounds(), rounds()), (vec![5, 1, 2, 3], vec![5, 4, 6, 7], vec![5, 1, 2, 3]));
+    }
+}

@@ -1,0 +1,526 @@
+//! Tables that begin with content from an archive.
+//!
+//! 1. Each partition gets a row with one founder, and another one that says what it begins with (`origin`). The row of the
+//!    table, CREATING, is the point of no return, as for every table.
+//! 2. Each founder is told to take its content in, again and again until it has. If its node is lost, or its core may have
+//!    forgotten it, the partition begins anew under another number.
+//! 3. The groups grow as all do that lack copies ([`survey`](crate::repair::survey)). Whose group is whole needs its origin no more.
+//! 4. When all are whole, the table is opened. Before that nobody may rely on it: one disk would have all there is.
+//!
+//! A group with one member could not grow while one of three zones is away. So partitions get three founders then, and those
+//! in the other two zones take the content in. Once these lead the group, it is as that of any other table that was made
+//! meanwhile: it counts as whole, and its third member is made when a node is there ([`groups`](crate::groups)).
+//!
+//! Each new leader of the catalogue goes on from the rows. If the archive does not give what is wanted, the table is deleted.
+
+use crate::backups::restore_points::tile;
+use crate::catalogue::Reign;
+use crate::health::census::copies_wanted;
+use crate::limits::{GROUPS_AT_ONCE, RESTORE_LOOKED_AT_EVERY, RESTORES_FAILED_MAX, RETRY_PAUSE};
+use crate::members::CallError;
+use crate::placement::{NodeView, place_content};
+use crate::registry::reports::KnownNode;
+use crate::tables::features::{Throughputs, malformed, restored_duties};
+use crate::tables::validation::{check_duties, table_name};
+use crate::together::{all, at_most};
+use crate::{Control, ControlError, StepError};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::{
+    Duties, OriginRow, PartitionRow, TableRow, TableStatus, loaders, origin_key,
+};
+use evenkeel_model::{NodeId, NodeLife, Part, PartitionId, Place, Seat, Source, TableId, encode_item};
+use evenkeel_wire::message::{ArchivedRestoreTable, BeginWithContent, Restoring};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// What the partitions of a new table begin with.
+pub(crate) struct Content {
+    /// Where that is, in the order of keys.
+    parts: Vec<Part>,
+    /// The nodes that can take it in, and those that are away.
+    hosts: Vec<NodeView>,
+}
+
+/// What this control plane knows of restores.
+#[derive(Default)]
+pub(crate) struct Restores {
+    /// How far each table is.
+    under_way: RefCell<BTreeMap<String, Restoring>>,
+    /// Tables that were given up, and why, the oldest first.
+    failed: RefCell<VecDeque<(String, String)>>,
+    /// Partitions of which a founder is on a core that has lost records, and is not there.
+    forgotten: RefCell<BTreeSet<PartitionId>>,
+}
+
+/// How far a partition is that begins with content.
+enum Stage {
+    /// It waits, or takes its content in: this is what its founder says.
+    Begins(String),
+    /// Its founder is there.
+    Loaded,
+    /// So are the other members, or as many as the group can have while a zone is away.
+    Whole,
+}
+
+/// A look at a table that begins with content.
+struct Look<'a> {
+    table: TableRow,
+    /// How many copies each partition gets.
+    copies: usize,
+    /// Nodes that are waited for no more.
+    lost: HashSet<NodeId>,
+    /// The partitions whose founders were there in this look or an earlier one.
+    loaded: &'a RefCell<BTreeSet<PartitionId>>,
+}
+
+impl Restores {
+    /// Another reign begins, and whoever has led meanwhile has gone on.
+    pub(crate) fn begin(&self) {
+        self.under_way.borrow_mut().clear();
+        self.forgotten.borrow_mut().clear();
+    }
+
+    fn fail(&self, table: &str, reason: String) {
+        self.under_way.borrow_mut().remove(table);
+        let mut failed = self.failed.borrow_mut();
+        failed.retain(|(other, _)| other != table);
+        failed.push_back((table.to_owned(), reason));
+        if failed.len() > RESTORES_FAILED_MAX {
+            failed.pop_front();
+        }
+    }
+
+    /// What is being restored and what was not, for whoever asks how the cluster is.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let under_way = self.under_way.borrow();
+        let line = |(table, state): (&String, &Restoring)| {
+            let Restoring { partitions, loaded, whole, .. } = state;
+            let waits = state.waits.first().map_or(String::new(), |waits| format!("; {waits}"));
+            format!(
+                "table {table} is being restored: {loaded} of {partitions} partitions loaded, {whole} \
+                 replicated{waits}"
+            )
+        };
+        let failed = self.failed.borrow();
+        let not_restored =
+            |(table, reason): &(String, String)| format!("table {table} was not restored: {reason}");
+        under_way.iter().map(line).chain(failed.iter().map(not_restored)).collect()
+    }
+}
+
+impl Stage {
+    /// Adds a partition to what is told of its table.
+    fn add_to(self, state: &mut Restoring) {
+        state.loaded += u64::from(!matches!(self, Stage::Begins(_)));
+        state.whole += u64::from(matches!(self, Stage::Whole));
+        let Stage::Begins(says) = self else { return };
+        match megabytes(&says) {
+            Some((done, all)) => {
+                state.bytes_done += done * 1_000_000;
+                state.bytes += all * 1_000_000;
+            }
+            None if state.waits.contains(&says) => {}
+            None => state.waits.push(says),
+        }
+    }
+}
+
+/// How much of its content a founder has, if that is what it says: "40 of 100 MB".
+fn megabytes(says: &str) -> Option<(u64, u64)> {
+    let (done, all) = says.strip_suffix(" MB")?.split_once(" of ")?;
+    Some((done.parse().ok()?, all.parse().ok()?))
+}
+
+/// Whether others have joined the founders of a group.
+fn has_grown(row: &PartitionRow) -> bool {
+    row.replicas.len() > row.founders.len()
+}
+
+/// How many zones have a node that is up.
+fn zones_up(nodes: &[KnownNode]) -> usize {
+    let up = nodes.iter().filter(|node| node.life == NodeLife::Up);
+    up.map(|node| node.row.zone.as_str()).collect::<BTreeSet<_>>().len()
+}
+
+impl<D: Disk, R: Runtime> Control<D, R> {
+    /// Makes a table whose partitions begin with content; yields its row as a stored item: ACTIVE, or CREATING if that
+    /// takes longer than `patience`.
+    ///
+    /// # Errors
+    /// See [`ControlError`].
+    pub async fn restore_table(
+        self: &Rc<Self>,
+        asked: &ArchivedRestoreTable,
+        patience: Duration,
+    ) -> Result<Vec<u8>, ControlError> {
+        let began_ns = self.parts.runtime.now_ns();
+        let mut table = self.asked_table(&asked.table, (&asked.settings).into())?;
+        table.settings.restored = Some((&asked.restored).into());
+        if !asked.duties.is_empty() {
+            table.duties =
+                restored_duties(Duties::decode(&asked.duties).map_err(malformed)?, table.created_ms);
+            check_duties(&table)?;
+        }
+        let parts: Vec<Part> = asked.parts.iter().map(Part::from).collect();
+        if !tile(&parts) {
+            let text = "the key ranges of a restored table must be ordered and cover every key once";
+            return Err(ControlError::Invalid(text.to_owned()));
+        }
+        if !table.duties.is_none() {
+            self.until_duties_are_read(patience).await?;
+        }
+        let content = Content { parts, hosts: self.archivists(patience).await? };
+        let waited = Duration::from_nanos(self.parts.runtime.now_ns() - began_ns);
+        let patience = patience.saturating_sub(waited);
+        self.make_table(table, &Throughputs::new(), Some(&content), patience).await
+    }
+
+    /// How far the restore of a table is.
+    ///
+    /// # Errors
+    /// See [`ControlError`].
+    pub async fn ask_restore(&self, table: &str) -> Result<Restoring, ControlError> {
+        let name = table_name(table)?;
+        let found = self.catalogue.table(&name).await?;
+        self.catalogue.reign()?;
+        let Some(row) = found else {
+            let failed = self.restores.failed.borrow();
+            let reason = failed.iter().find(|(failed, _)| *failed == name).map(|(_, reason)| reason.clone());
+            let reason = reason.ok_or(ControlError::NotFound(name))?;
+            return Ok(Restoring {
+                waits: vec![format!("the restore was aborted: {reason}")],
+                ..Restoring::default()
+            });
+        };
+        let known = self.restores.under_way.borrow().get(&name).cloned();
+        if let Some(known) = known.filter(|_| row.status == TableStatus::Creating) {
+            return Ok(known);
+        }
+        let partitions = self.catalogue.partitions_of(&row).await?.len() as u64;
+        let whole = if row.status == TableStatus::Active { partitions } else { 0 };
+        Ok(Restoring { partitions, loaded: whole, whole, ..Restoring::default() })
+    }
+
+    /// The nodes that can take in content, because each of their cores keeps an archive, and those that are away. Whoever
+    /// may lead the catalogue must keep one, too: an older program would make such partitions empty.
+    async fn archivists(&self, patience: Duration) -> Result<Vec<NodeView>, ControlError> {
+        let began_ns = self.parts.runtime.now_ns();
+        loop {
+            let states = self.archive_states().await;
+            let keeps = |node: NodeId| {
+                let mut own = states.iter().filter(|(core, _)| core.node == node).peekable();
+                own.peek().is_some() && own.all(|(_, state)| state.as_ref().is_ok_and(|state| state.is_on))
+            };
+            let mut hosts = self.nodes_to_place_on().await?;
+            hosts.retain(|node| match node.life {
+                NodeLife::Up => keeps(node.id),
+                life => life != NodeLife::Joining,
+            });
+            let is_any_up = hosts.iter().any(|node| node.life == NodeLife::Up);
+            let mut members = self.catalogue.partition().redirect().members.places;
+            members.retain(|member| !self.is_away(member.node));
+            if is_any_up && members.iter().all(|member| keeps(member.node)) {
+                return Ok(hosts);
+            }
+            self.catalogue.reign()?;
+            if self.parts.runtime.now_ns() - began_ns >= patience.as_nanos() as u64 {
+                let text = "restoring requires all nodes to run this version with the same [archive] section";
+                return Err(ControlError::Unsupported(text.to_owned()));
+            }
+            self.parts.runtime.sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Gives a table that is to be made with content an id that was never used, and writes the rows of its partitions, as
+    /// [`Control::lay_out`] does for others.
+    pub(crate) async fn lay_out_content(
+        &self,
+        reign: Reign,
+        table: TableRow,
+        content: &Content,
+    ) -> Result<(TableRow, Vec<PartitionRow>), ControlError> {
+        let first = self.take_ids(reign, content.parts.len() as u64 + 1).await?;
+        let table = TableRow { id: TableId(first), ..table };
+        let ranges = content.parts.iter().map(|part| (part.lower.clone(), part.upper.clone()));
+        let partitions = place_content(&content.hosts, table.id, first + 1, ranges);
+        let written = partitions.iter().zip(&content.parts).map(|(row, part)| {
+            let origin = OriginRow { partition: row.id, source: part.source };
+            self.catalogue.put_with_origin(reign, row, origin, None)
+        });
+        at_most(GROUPS_AT_ONCE, written).await.into_iter().collect::<Result<(), _>>()?;
+        Ok((table, partitions))
+    }
+
+    /// Has all partitions of a table take in their content, and waits until their groups are whole. Yields the table's row as
+    /// it is by then.
+    pub(crate) async fn load(self: &Rc<Self>, reign: Reign, table: &TableRow) -> Result<TableRow, StepError> {
+        let loaded = RefCell::default();
+        loop {
+            let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
+            let now = self.catalogue.table(&table.name).await?.filter(is_same);
+            let now = now.ok_or_else(|| {
+                StepError::Waiting(format!("table {} is no longer the table being restored", table.name))
+            })?;
+            let nodes = self.reports.nodes(self.parts.runtime.now_ns());
+            let copies = copies_wanted(&nodes);
+            let look = Look { table: now, copies, lost: self.given_up(), loaded: &loaded };
+            let mut state = self.load_groups(reign, &look).await?;
+            if state.whole < state.loaded && zones_up(&nodes) < copies {
+                // A group takes its second and third member in together.
+                state.waits.push(format!("replication requires running nodes in {copies} zones"));
+            }
+            if state.whole == state.partitions {
+                self.restores.under_way.borrow_mut().remove(&look.table.name);
+                return Ok(look.table);
+            }
+            self.restores.under_way.borrow_mut().insert(look.table.name, state);
+            if self.closing.get() {
+                return Err(StepError::Waiting("the next catalogue leader resumes the restore".to_owned()));
+            }
+            self.catalogue.check(reign)?;
+            // Nobody waits for the end of a pause when somebody else leads the catalogue.
+            let deposed = self.catalogue.partition().until_leading(false);
+            self.parts.runtime.within(RESTORE_LOOKED_AT_EVERY, deposed).await;
+        }
+    }
+
+    /// Does what each partition of a table needs next, and tells how far all of them are.
+    async fn load_groups(self: &Rc<Self>, reign: Reign, look: &Look<'_>) -> Result<Restoring, StepError> {
+        let rows = self.catalogue.partitions_of(&look.table).await?;
+        let origins = self.catalogue.origins().await?;
+        let origins: BTreeMap<_, _> = origins.iter().map(|row| (row.partition, row.source)).collect();
+        let left = rows.iter().filter_map(|row| Some((row, *origins.get(&row.id)?)));
+        let steps = left.map(|(row, source)| self.load_group(reign, look, row, source));
+        let stages = at_most(GROUPS_AT_ONCE, steps).await;
+        let whole = (rows.len() - stages.len()) as u64;
+        let mut state =
+            Restoring { partitions: rows.len() as u64, loaded: whole, whole, ..Restoring::default() };
+        for stage in stages {
+            stage?.add_to(&mut state);
+        }
+        Ok(state)
+    }
+
+    /// Does what a partition needs next that begins with content, and tells how far it is.
+    async fn load_group(
+        self: &Rc<Self>,
+        reign: Reign,
+        look: &Look<'_>,
+        row: &PartitionRow,
+        source: Source,
+    ) -> Result<Stage, StepError> {
+        let is_alone = row.founders.len() == 1;
+        if !is_alone && self.leader_of(row).await.is_ok() {
+            self.begin_without_third(reign, &look.table, row.id).await?;
+            return Ok(Stage::Whole);
+        }
+        let is_forgotten = self.restores.forgotten.borrow().contains(&row.id);
+        let is_lost = |founder: &&Seat| is_forgotten || look.lost.contains(&founder.place.node);
+        if let Some(lost) = loaders(&row.founders).iter().find(is_lost).filter(|_| !has_grown(row)) {
+            self.begin_elsewhere(reign, &look.table, row, source).await?;
+            let node = lost.place.node;
+            return Ok(Stage::Begins(format!(
+                "restarting the restore of partitions that were on node {node}"
+            )));
+        }
+        if !self.has_content(row, look) {
+            let orders = loaders(&row.founders).iter().map(|one| self.take_in(reign, row, one.place, source));
+            let said = all(orders).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+            if let Some(says) = said.into_iter().flatten().next() {
+                return Ok(Stage::Begins(says));
+            }
+            look.loaded.borrow_mut().insert(row.id);
+        }
+        if !is_alone {
+            return Ok(Stage::Begins("partitions are still without a leader".to_owned()));
+        }
+        if row.replicas.len() < look.copies {
+            return Ok(Stage::Loaded);
+        }
+        self.catalogue.delete(reign, origin_key(row.id)).await?;
+        Ok(Stage::Whole)
+    }
+
+    /// Has a founder of a partition take its content in; yields what it says until it has.
+    async fn take_in(
+        &self,
+        reign: Reign,
+        row: &PartitionRow,
+        at: Place,
+        source: Source,
+    ) -> Result<Option<String>, StepError> {
+        let stored = encode_item(&row.to_attributes());
+        let store = self.catalogue.node(at.node).await?.map(|known| known.store);
+        let store = store.ok_or(StepError::Unregistered(at.node))?;
+        // Only who leads the catalogue can read this. In a later reign the partition may have been dropped.
+        self.catalogue.check(reign)?;
+        let order = BeginWithContent { partition: row.id, store, row: &stored, source };
+        let _one = self.members_at_once.acquire().await.expect("it is never closed");
+        match self.parts.members.begin_with_content(at, &order).await {
+            Ok(()) => Ok(None),
+            Err(CallError::UnderWay { message, .. }) => Ok(Some(message)),
+            // It has waited for what the archive may lack only for now.
+            Err(CallError::Refused { message, .. }) => Err(StepError::NoContent(message)),
+            Err(error) => Ok(Some(error.to_string())),
+        }
+    }
+
+    /// Takes note that two of three founders have begun, and that the third one is yet to be made, whose zone was away.
+    ///
+    /// It is not made before. Their logs may end at different slots, and it has none: with the one that has less it would be
+    /// a majority that lacks the rest. Now that somebody leads, both have all.
+    async fn begin_without_third(
+        self: &Rc<Self>,
+        reign: Reign,
+        table: &TableRow,
+        id: PartitionId,
+    ) -> Result<(), StepError> {
+        let _turn = self.turn_of(&table.name).await?;
+        let Some(mut row) = self.catalogue.partition_row(id).await? else { return Ok(()) };
+        let third = row.founders.iter().skip(loaders(&row.founders).len());
+        // Another one may have taken its place.
+        let left = third.filter(|seat| row.replicas.contains(seat));
+        row.unmade = left.map(|seat| seat.member).collect();
+        self.catalogue.put_begun(reign, &row).await?;
+        self.complete_in_background(reign);
+        Ok(())
+    }
+
+    /// Whether the founders of a partition are there that begin with its content. Nobody may have them made a second time:
+    /// their group may have changed since its row was written.
+    fn has_content(&self, row: &PartitionRow, look: &Look<'_>) -> bool {
+        let is_led = || self.reports.group(row.id).is_some_and(|known| known.generation == row.generation);
+        has_grown(row) || look.loaded.borrow().contains(&row.id) || is_led()
+    }
+
+    /// Has partitions that are to begin with content do so under other numbers, because a core does not have their only
+    /// members and may have forgotten them. The others are left in the list.
+    pub(crate) async fn begin_anew(&self, gone: &mut Vec<PartitionId>) -> Result<(), ControlError> {
+        if gone.is_empty() {
+            return Ok(());
+        }
+        let origins = self.catalogue.origins().await?;
+        let begins: BTreeSet<PartitionId> = origins.iter().map(|origin| origin.partition).collect();
+        self.restores.forgotten.borrow_mut().extend(gone.iter().filter(|&id| begins.contains(id)));
+        gone.retain(|id| !begins.contains(id));
+        Ok(())
+    }
+
+    /// Has a partition begin anew, on other cores if there are any, because one that was to have it is lost or has forgotten
+    /// it. Members that are there all the same are dropped, as are those of tables that are gone.
+    async fn begin_elsewhere(
+        self: &Rc<Self>,
+        reign: Reign,
+        table: &TableRow,
+        lost: &PartitionRow,
+        source: Source,
+    ) -> Result<(), StepError> {
+        let hosts = self.archivists(Duration::ZERO).await?;
+        let turn = self.turn_of(&table.name).await?;
+        self.catalogue.check(reign)?;
+        // One for the partition, and one that no table will ever have.
+        let first = self.take_ids(reign, 2).await?;
+        let (former, range) = (lost.id, (lost.lower.clone(), lost.upper.clone()));
+        // Each number means another core.
+        let row =
+            place_content(&hosts, TableId(first / 2), first, [range]).pop().expect("one for each range");
+        let row = PartitionRow { table: table.id, ..row };
+        let lost = PartitionRow { table: TableId(first + 1), ..lost.clone() };
+        // Its partitions do not stand in a row any more.
+        let table = TableRow { is_split: true, ..table.clone() };
+        let origin = OriginRow { partition: row.id, source };
+        self.catalogue.put_with_origin(reign, &row, origin, Some((&table, lost))).await?;
+        drop(turn);
+        self.restores.forgotten.borrow_mut().remove(&former);
+        self.sweep_in_background(reign);
+        Ok(())
+    }
+
+    /// Deletes a table that is not restored, because the archive does not have what is wanted.
+    pub(crate) async fn give_up_restore(
+        self: &Rc<Self>,
+        reign: Reign,
+        table: &TableRow,
+        reason: String,
+    ) -> Result<(), ControlError> {
+        let turn = self.turn_of(&table.name).await?;
+        let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
+        let Some(now) = self.catalogue.table(&table.name).await?.filter(is_same) else { return Ok(()) };
+        tracing::error!("restore of table {} failed: {reason}", now.name);
+        self.restores.fail(&now.name, reason);
+        let now = self.give_up(reign, now).await?;
+        drop(turn);
+        self.finish_in_background(reign, now, Vec::new());
+        self.forget_origins_in_background(reign);
+        Ok(())
+    }
+
+    /// Deletes what is said of partitions whose tables are not being made any more.
+    pub(crate) fn forget_origins_in_background(self: &Rc<Self>, reign: Reign) {
+        let what = "deleting records of finished restores".to_owned();
+        self.in_background(reign, what, move |control| async move { control.forget_origins(reign).await });
+    }
+
+    async fn forget_origins(&self, reign: Reign) -> Result<(), StepError> {
+        let needless = {
+            // A table that is to be made has partitions before it has a row of its own.
+            let _turn = self.turn().await?;
+            let mut origins = self.catalogue.origins().await?;
+            if origins.is_empty() {
+                return Ok(());
+            }
+            let tables = self.catalogue.tables().await?;
+            let making = tables.iter().filter(|table| table.status == TableStatus::Creating);
+            let making: BTreeSet<TableId> = making.map(|table| table.id).collect();
+            let partitions = self.catalogue.partitions().await?;
+            let begins = partitions.iter().filter(|row| making.contains(&row.table));
+            let begins: BTreeSet<PartitionId> = begins.map(|row| row.id).collect();
+            origins.retain(|origin| !begins.contains(&origin.partition));
+            origins
+        };
+        let deleted =
+            needless.iter().map(|origin| self.catalogue.delete(reign, origin_key(origin.partition)));
+        all(deleted).await.into_iter().collect::<Result<(), _>>()?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_founders_say_is_added_up() {
+        let mut state = Restoring::default();
+        let begins = |says: &str| Stage::Begins(says.to_owned());
+        let away = "node 3 is away";
+        for stage in [
+            begins("40 of 100 MB"),
+            begins("0 of 10 MB"),
+            begins(away),
+            begins(away),
+            Stage::Loaded,
+            Stage::Whole,
+        ] {
+            stage.add_to(&mut state);
+        }
+        assert_eq!((state.loaded, state.whole, state.waits), (2, 1, vec![away.to_owned()]));
+        assert_eq!((state.bytes_done, state.bytes), (40_000_000, 110_000_000));
+    }
+
+    #[test]
+    fn the_newest_failures_are_remembered_once_for_each_table() {
+        let restores = Restores::default();
+        restores.under_way.borrow_mut().insert("t0".to_owned(), Restoring::default());
+        for number in [0, 0].into_iter().chain(1..=RESTORES_FAILED_MAX) {
+            restores.fail(&format!("t{number}"), format!("reason {number}"));
+        }
+        let lines = restores.lines();
+        assert_eq!(
+            (lines.len(), lines[0].as_str()),
+            (RESTORES_FAILED_MAX, "table t1 was not restored: reason 1")
+        );
+    }
+}

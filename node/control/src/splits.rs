@@ -1,0 +1,258 @@
+//! Splits of partitions, from the plan to the halves.
+//!
+//! 1. The partition's row says how it is split, and which ids the halves get. From there on the split is never taken
+//!    back, so whoever deletes or heals the partition knows what there may be of it.
+//! 2. The leader of its group is told to split it, again and again until the halves are there.
+//! 3. One entry of the catalogue puts the rows of the halves in the place of the old one.
+//! 4. Each core is asked for its members of the halves. One that has missed the split makes them now.
+//! 5. Another member leads the right half, if its core has less to do.
+//!
+//! Between two orders the group may be healed: a lost copy has to be replaced before its group can split. Each new leader
+//! of the catalogue goes on with all splits.
+
+pub(crate) mod requests;
+
+use crate::DropGuard;
+use crate::catalogue::Reign;
+use crate::groups::reconfiguration::{Hold, Order, waiting};
+use crate::limits::{LEADER_PATIENCE, ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX, SPLIT_WAITS_AFTER};
+use crate::members::CallError;
+use crate::orders;
+use crate::together::all;
+use crate::{Control, ControlError, StepError};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::aside::split_key;
+use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableRow, TableStatus};
+use evenkeel_model::{NodeLife, PartitionId, Seat};
+use evenkeel_partition::{CreateError, Job};
+use evenkeel_wire::message::{Parted, PassLead, SplitPartition};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+/// The splits that are under way.
+#[derive(Default)]
+pub(crate) struct Splits {
+    under_way: RefCell<Vec<UnderWay>>,
+    /// Whether wishes are being looked at.
+    pub(crate) is_choosing: Cell<bool>,
+}
+
+/// A split that is under way.
+struct UnderWay {
+    halves: [PartitionId; 2],
+    /// Whether it has to wait for something else.
+    waits: bool,
+}
+
+impl Splits {
+    /// How many there are, without those that wait.
+    pub(crate) fn count(&self) -> usize {
+        self.under_way.borrow().iter().filter(|split| !split.waits).count()
+    }
+
+    /// Whether a partition may be there although it has no row yet.
+    pub(crate) fn is_awaited(&self, id: PartitionId) -> bool {
+        self.under_way.borrow().iter().any(|split| split.halves.contains(&id))
+    }
+
+    fn begin(&self, halves: [PartitionId; 2]) {
+        self.under_way.borrow_mut().push(UnderWay { halves, waits: false });
+    }
+
+    fn wait(&self, halves: [PartitionId; 2]) {
+        let mut under_way = self.under_way.borrow_mut();
+        under_way.iter_mut().filter(|split| split.halves == halves).for_each(|split| split.waits = true);
+    }
+
+    /// One of those who have begun it ends: this member may have come to lead again before it noticed that it did not.
+    fn end(&self, halves: [PartitionId; 2]) {
+        let mut under_way = self.under_way.borrow_mut();
+        let at = under_way.iter().position(|split| split.halves == halves);
+        under_way.swap_remove(at.expect("it has started"));
+    }
+}
+
+impl<D: Disk, R: Runtime> Control<D, R> {
+    /// Goes on with all splits that were planned.
+    pub(crate) fn resume_splits(
+        self: &Rc<Self>,
+        reign: Reign,
+        tables: &[TableRow],
+        partitions: &[PartitionRow],
+    ) {
+        for row in partitions {
+            let Some(split) = &row.split else { continue };
+            // A table that is being deleted takes the halves with it.
+            let is_open = |table: &&TableRow| table.id == row.table && table.status == TableStatus::Active;
+            if let Some(table) = tables.iter().find(is_open) {
+                self.split_in_background(reign, &table.name, row.id, split, None);
+            }
+        }
+    }
+
+    /// Has a planned split made. Whoever calls this may hold the group already.
+    pub(crate) fn split_in_background(
+        self: &Rc<Self>,
+        reign: Reign,
+        table: &str,
+        id: PartitionId,
+        split: &PlannedSplit,
+        hold: Option<Hold<D, R>>,
+    ) {
+        let (control, table, halves) = (Rc::clone(self), table.to_owned(), [split.left, split.right]);
+        self.splits.begin(halves);
+        self.parts.runtime.spawn(async move {
+            let _end = (control.begin_work(), DropGuard(|| control.splits.end(halves)));
+            control.see_through(reign, &table, id, halves, hold).await;
+        });
+    }
+
+    /// Has a planned split made, however often that has to be tried. Gives up only if another member leads the
+    /// catalogue, which then goes on with it.
+    async fn see_through(
+        self: &Rc<Self>,
+        reign: Reign,
+        table: &str,
+        id: PartitionId,
+        halves: [PartitionId; 2],
+        mut hold: Option<Hold<D, R>>,
+    ) {
+        let (mut failures, mut pause) = (0, ORDER_AGAIN_AFTER);
+        let retry = self.parts.shard.health().retry(Job::Split, id);
+        while let Err(error) = self.try_split(reign, table, id, hold.take()).await {
+            if self.closing.get() || self.catalogue.check(reign).is_err() {
+                return;
+            }
+            retry.failed(&error);
+            failures += 1;
+            if failures == SPLIT_WAITS_AFTER {
+                tracing::warn!("partition {id} is not split yet: {error}");
+                self.splits.wait(halves);
+            }
+            // Nobody waits for the end of a pause when somebody else leads the catalogue.
+            let deposed = self.catalogue.partition().until_leading(false);
+            self.parts.runtime.within(pause, deposed).await;
+            pause = (pause * 2).min(ORDER_AGAIN_AFTER_MAX);
+        }
+    }
+
+    /// Tells a group once to split. If the halves are there, they get their rows.
+    async fn try_split(
+        self: &Rc<Self>,
+        reign: Reign,
+        table: &str,
+        id: PartitionId,
+        hold: Option<Hold<D, R>>,
+    ) -> Result<(), StepError> {
+        let Some((row, split)) = self.still_to_be_split(table, id).await? else { return Ok(()) };
+        // Nobody changes the members of the group meanwhile.
+        let hold = hold.or_else(|| self.hold(id, None));
+        let _hold = hold.ok_or_else(|| waiting(&row, "its membership is changing"))?;
+        let halves = self.order_split(&row, &split).await?;
+        let turn = self.turn_of(table).await?;
+        self.catalogue.check(reign)?;
+        if self.still_to_be_split(table, id).await?.is_none() {
+            return Ok(());
+        }
+        self.catalogue.part(reign, id, &halves).await?;
+        drop(turn);
+        tracing::info!("partition {id} is split into {} and {}", split.left, split.right);
+        self.settle_halves_in_background(reign, halves);
+        Ok(())
+    }
+
+    /// The row of a partition whose split is not done yet; nothing if its table is being deleted, which takes the halves
+    /// with it.
+    async fn still_to_be_split(
+        &self,
+        table: &str,
+        id: PartitionId,
+    ) -> Result<Option<(PartitionRow, PlannedSplit)>, ControlError> {
+        let table = self.catalogue.table(table).await?.filter(|table| table.status == TableStatus::Active);
+        let Some(table) = table else { return Ok(None) };
+        let row = self.catalogue.partition_row(id).await?.filter(|row| row.table == table.id);
+        Ok(row.and_then(|row| {
+            let PlannedSplit { key, left, right } = row.split.clone()?;
+            // A plan of an earlier program may part an item from its rows. The halves are the same, whichever key their
+            // group hears first.
+            let key = split_key(&key, !table.duties.local.is_empty());
+            Some((row, PlannedSplit { key, left, right }))
+        }))
+    }
+
+    /// Asks the members of a group one after the other, until the one that leads has split it; yields the rows of the
+    /// halves.
+    async fn order_split(
+        &self,
+        row: &PartitionRow,
+        split: &PlannedSplit,
+    ) -> Result<[PartitionRow; 2], StepError> {
+        let PlannedSplit { key, left, right } = split.clone();
+        let order = SplitPartition { partition: row.id, generation: row.generation, key, left, right };
+        let mut last = waiting(row, "none of its nodes is up");
+        for at in self.may_lead(row) {
+            let parted = if at == self.parts.own {
+                let parted = orders::split_partition(&self.parts.shard, &order, LEADER_PATIENCE).await;
+                parted.map_err(|unfinished| unfinished.at(at))
+            } else {
+                self.parts.members.split_partition(at, &order).await
+            };
+            match parted {
+                Ok(Parted { rows: [one, other] }) => {
+                    return Ok([read_half(row, left, &one)?, read_half(row, right, &other)?]);
+                }
+                // The leader has heard it.
+                Err(error @ CallError::UnderWay { .. }) => return Err(error.into()),
+                Err(error) => last = error.into(),
+            }
+        }
+        Err(last)
+    }
+
+    /// Has each core say that its members of two halves are there, or make them. Then parts the leads of the halves.
+    fn settle_halves_in_background(self: &Rc<Self>, reign: Reign, halves: [PartitionRow; 2]) {
+        let control = Rc::clone(self);
+        self.parts.runtime.spawn(async move {
+            let _end = control.begin_work();
+            let completed = all(halves.iter().map(|half| control.complete_group(reign, half))).await;
+            if completed.iter().any(Result::is_err) {
+                control.complete_in_background(reign);
+            }
+            if let Err(error) = control.lead_elsewhere(reign, &halves[1]).await {
+                // Placement evens leads out sooner or later.
+                tracing::debug!(%error, "both child partitions are led by the same core");
+            }
+        });
+    }
+
+    /// Has the member of a new half lead whose core has least to do. Until then it is led where the whole was, like the
+    /// other half.
+    async fn lead_elsewhere(self: &Rc<Self>, reign: Reign, half: &PartitionRow) -> Result<(), StepError> {
+        let now_ns = self.parts.runtime.now_ns();
+        let traffic = |seat: &Seat| {
+            let node = self.reports.node(seat.place.node, now_ns)?;
+            let shard = node.shards.get(usize::from(seat.place.shard.0))?;
+            (node.life == NodeLife::Up).then_some(shard.traffic)
+        };
+        let Some((first, others)) = half.replicas.split_first() else { return Ok(()) };
+        let heirs = others.iter().filter_map(|seat| Some((traffic(seat)?, seat.member)));
+        let Some((least, to)) = heirs.min() else { return Ok(()) };
+        if traffic(first).is_some_and(|own| own < least) {
+            return Ok(());
+        }
+        let hold = self.hold(half.id, None);
+        let hold = hold.ok_or_else(|| waiting(half, "its membership is changing"))?;
+        let order = Order::Lead(PassLead { partition: half.id, generation: half.generation, to });
+        self.carry_out(reign, half, &order, &hold).await
+    }
+}
+
+/// The row of a half, as its group has it.
+fn read_half(whole: &PartitionRow, id: PartitionId, stored: &[u8]) -> Result<PartitionRow, StepError> {
+    let row = orders::partition_row(id, stored)?;
+    if row.id == id && row.parent == Some(whole.id) {
+        return Ok(row);
+    }
+    let reason = format!("it describes partition {}", row.id);
+    Err(CreateError::Row { partition: id, reason }.into())
+}

@@ -1,0 +1,187 @@
+//! Removes the groups of deleted tables. A majority of each group's members is dropped before the table is gone, the
+//! others when their nodes are back.
+//!
+//! Nobody else makes or changes members of a group meanwhile: what is being done to complete or heal it ends first.
+//!
+//! Without a majority nobody leads such a group, so what is left of it answers nobody. Its row stays in the catalogue,
+//! without a table, until the last member is dropped. So members that are away are not forgotten. Those on a node that
+//! is given up are not waited for: if it comes back all the same, it drops them by itself
+//! ([`orphans`](crate::agent::orphans)).
+//!
+//! Of a partition that is being split, the halves go as well. They have no rows yet, but the row of the whole names them.
+
+use crate::catalogue::Reign;
+use crate::groups::members_of;
+use crate::groups::reconfiguration::{Hold, waiting};
+use crate::groups::row_sync::is_newer;
+use crate::limits::GROUPS_AT_ONCE;
+use crate::placement::NodeView;
+use crate::together::all;
+use crate::{Control, ControlError, StepError};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::{PartitionRow, TableRow, partition_key, recovery_key, table_key, told_key};
+use evenkeel_model::{MemberId, NodeId, NodeLife, PartitionId, TableId};
+use std::collections::HashSet;
+use std::rc::Rc;
+
+/// How far groups have been dropped.
+#[derive(Default)]
+struct Dropped {
+    /// The groups of which nothing is left.
+    whole: Vec<PartitionId>,
+    /// Why something is left of another group.
+    left: Option<StepError>,
+    /// Whether a group has not lost its majority yet.
+    is_alive: bool,
+}
+
+impl<D: Disk, R: Runtime> Control<D, R> {
+    /// Drops the groups of a table, and then the table. Fails as long as a group has not lost its majority.
+    pub(crate) async fn remove_table(
+        self: &Rc<Self>,
+        reign: Reign,
+        table: &TableRow,
+    ) -> Result<(), StepError> {
+        // Reads the rows again: a node may have taken another's place since the deletion began.
+        let rows = self.catalogue.partitions_of(table).await?;
+        let (rows, _holds) = self.seize(reign, rows).await?;
+        let dropped = self.drop_groups(reign, rows).await?;
+        let is_left = dropped.left.is_some();
+        if let Some(error) = dropped.left.filter(|_| dropped.is_alive) {
+            return Err(error);
+        }
+        let partitions = dropped.whole.iter().map(|&id| partition_key(id));
+        let recovery = self.need_archive().await.ok().map(|()| recovery_key(table.id));
+        let keys = [table_key(&table.name), told_key(table.id)].into_iter().chain(recovery).chain(partitions);
+        let mut removed = all(keys.map(|key| self.catalogue.delete(reign, key))).await.into_iter();
+        // Once the table's row is gone, its name may be given to another table. So the groups' rows must not make this
+        // step fail and run again.
+        removed.next().expect("that of the table")?;
+        if is_left || removed.any(|removed| removed.is_err()) {
+            self.sweep_in_background(reign);
+        }
+        Ok(())
+    }
+
+    /// Drops what is left of groups without a table, until nothing is left.
+    pub(crate) fn sweep_in_background(self: &Rc<Self>, reign: Reign) {
+        let work =
+            move |control: Rc<Control<D, R>>| async move { control.at_leisure(control.sweep(reign)).await };
+        self.chore(reign, |control| &control.sweeping, "dropping replicas of deleted tables", work);
+    }
+
+    async fn sweep(self: &Rc<Self>, reign: Reign) -> Result<(), StepError> {
+        let mut orphans = self.orphans().await?;
+        let mut last = Ok(());
+        while !orphans.is_empty() {
+            let rest = orphans.split_off(GROUPS_AT_ONCE.min(orphans.len()));
+            let (rows, _holds) = match self.seize(reign, std::mem::replace(&mut orphans, rest)).await {
+                Ok(seized) => seized,
+                Err(error @ StepError::Catalogue(_)) => return Err(error),
+                Err(error) => {
+                    last = Err(error);
+                    continue;
+                }
+            };
+            let dropped = self.drop_groups(reign, rows).await?;
+            let keys = dropped.whole.into_iter().map(partition_key);
+            let removed = all(keys.map(|key| self.catalogue.delete(reign, key))).await;
+            removed.into_iter().collect::<Result<(), _>>()?;
+            last = dropped.left.map_or(last, Err);
+        }
+        last
+    }
+
+    /// The partitions whose tables are gone. Takes the turn to change the catalogue, because a table that is being made
+    /// has partition rows before it has a row of its own.
+    pub(crate) async fn orphans(&self) -> Result<Vec<PartitionRow>, ControlError> {
+        let _turn = self.turn().await?;
+        let mut known: HashSet<TableId> =
+            self.catalogue.tables().await?.iter().map(|table| table.id).collect();
+        known.insert(TableId::CATALOGUE);
+        let mut partitions = self.catalogue.partitions().await?;
+        partitions.retain(|partition| !known.contains(&partition.table));
+        Ok(partitions)
+    }
+
+    /// Nodes that never come back: their disks are gone, with all they held.
+    pub(crate) async fn gone(&self) -> Result<HashSet<NodeId>, ControlError> {
+        let rows = self.catalogue.nodes().await?;
+        let removed = rows.iter().filter(|row| row.life == NodeLife::Gone).map(|row| row.id);
+        Ok(rows.iter().filter_map(|row| row.replaces).chain(removed).collect())
+    }
+
+    /// Has nobody else change the members of groups, until what is returned with their rows is dropped. The rows list
+    /// the present members, as far as these are known.
+    async fn seize(
+        self: &Rc<Self>,
+        reign: Reign,
+        mut rows: Vec<PartitionRow>,
+    ) -> Result<(Vec<PartitionRow>, Vec<Hold<D, R>>), StepError> {
+        let mut holds = Vec::with_capacity(rows.len());
+        // All at once: each may take a moment to end.
+        rows.iter().for_each(|row| self.changes.stop(row.id));
+        for row in &mut rows {
+            let Some(hold) = self.hold(row.id, None) else {
+                return Err(waiting(row, "its membership is changing"));
+            };
+            holds.push(hold);
+            // A member that is dropped now must not be made again.
+            let unmade = std::mem::take(&mut row.unmade);
+            if !unmade.is_empty() {
+                self.strike_unmade(reign, row.id, &unmade).await?;
+            }
+            let known = self.reports.group(row.id).filter(|known| known.generation == row.generation);
+            if let Some(known) = known.filter(|known| is_newer(&known.seats, &row.replicas)) {
+                self.follow(reign, row, known.seats.clone()).await?;
+                row.replicas = known.seats;
+            }
+        }
+        Ok((rows, holds))
+    }
+
+    /// Whether a node's copies are made on others, because it never comes back or has been down for too long.
+    pub(crate) fn is_given_up(&self, node: &NodeView) -> bool {
+        node.is_given_up(self.now_ms(), (self.parts.replace_after)().as_millis() as u64)
+    }
+
+    /// All nodes that are given up.
+    pub(crate) fn given_up(&self) -> HashSet<NodeId> {
+        self.node_views().iter().filter(|node| self.is_given_up(node)).map(|node| node.id).collect()
+    }
+
+    /// Drops the members of groups, all at the same time.
+    async fn drop_groups(
+        self: &Rc<Self>,
+        reign: Reign,
+        rows: Vec<PartitionRow>,
+    ) -> Result<Dropped, ControlError> {
+        let gone = self.gone().await?;
+        let rows: Vec<Rc<PartitionRow>> = rows.into_iter().map(Rc::new).collect();
+        let present = rows.iter().flat_map(members_of).filter(|(_, seat)| !gone.contains(&seat.place.node));
+        let drop = move |control: Rc<Control<D, R>>, row: Rc<PartitionRow>, seat| async move {
+            control.drop_member(reign, &row, &seat).await
+        };
+        let mut left = self.for_members(present, drop).await;
+        let given_up = self.given_up();
+        let mut dropped = Dropped::default();
+        for row in rows {
+            let mut left = left.remove(&row.id).unwrap_or_default();
+            // Members that the row did not list are not dropped yet.
+            let has_others = left.iter().any(|(_, error)| matches!(error, StepError::Waiting(_)));
+            let is_alive = has_others || left.len() * 2 >= row.replicas.len();
+            // A majority could come back and go on, so it is waited for wherever it is.
+            let is_awaited = |member: MemberId| {
+                let mut seats = row.replicas.iter();
+                is_alive || !seats.any(|seat| seat.member == member && given_up.contains(&seat.place.node))
+            };
+            left.retain(|(member, _)| is_awaited(*member));
+            dropped.is_alive |= is_alive;
+            match left.pop() {
+                None => dropped.whole.push(row.id),
+                Some((_, error)) => dropped.left = Some(error),
+            }
+        }
+        Ok(dropped)
+    }
+}

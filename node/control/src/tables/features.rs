@@ -1,0 +1,237 @@
+//! Tables with indexes, a stream or expiry: what is asked for becomes their rows, by which their partitions act.
+//!
+//! Whether a wish is possible is said in DynamoDB's words where it has some.
+
+use crate::catalogue::Reign;
+use crate::limits::RETRY_PAUSE;
+use crate::tables::indexes::has_index_under_way;
+use crate::tables::validation::{check_duties, throughput};
+use crate::{Control, ControlError};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::TableId;
+use evenkeel_model::catalogue::duties::{Expiry, GlobalIndex, IndexStatus, Stream};
+use evenkeel_model::catalogue::{Duties, FIRST_VERSION, RowError, TableRow, Throughput};
+use evenkeel_model::encode_item;
+use evenkeel_wire::message::{
+    ArchivedBillings, ArchivedCreateFullTable, ArchivedExpiryChange, ArchivedIndexChange,
+    ArchivedStreamChange, ArchivedUpdateFullTable,
+};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The throughput of global indexes, by their names, as far as it was named: nothing for on demand.
+pub(crate) type Throughputs = BTreeMap<String, Option<Throughput>>;
+
+impl<D: Disk, R: Runtime> Control<D, R> {
+    /// As [`Control::create_table`], for a table that has more to do than keep its items.
+    ///
+    /// # Errors
+    /// See [`ControlError`].
+    pub async fn create_full_table(
+        self: &Rc<Self>,
+        asked: &ArchivedCreateFullTable<'_>,
+        patience: Duration,
+    ) -> Result<Vec<u8>, ControlError> {
+        let mut table = self.asked_table(&asked.table, (&asked.settings).into())?;
+        table.duties = first_duties(Duties::decode(&asked.duties).map_err(malformed)?, table.created_ms);
+        check_duties(&table)?;
+        let throughputs = throughputs(&asked.billings, &table)?;
+        if !table.duties.is_none() {
+            self.until_duties_are_read(patience).await?;
+        }
+        self.make_table(table, &throughputs, None, patience).await
+    }
+
+    /// As [`Control::update_table`], also for what a table does besides keeping its items. Returns when its partitions know
+    /// that, unless it takes longer than `patience` or is about an index.
+    ///
+    /// # Errors
+    /// See [`ControlError`].
+    pub async fn update_full_table(
+        self: &Rc<Self>,
+        asked: &ArchivedUpdateFullTable,
+        patience: Duration,
+    ) -> Result<Vec<u8>, ControlError> {
+        let began_ns = self.parts.runtime.now_ns();
+        if asked.index.is_some() || asked.stream.is_some() || asked.expiry.is_some() {
+            self.until_duties_are_read(patience).await?;
+        }
+        let changed = self.change_table(&asked.change, (&asked.settings).into(), Some(asked)).await?;
+        let (mut table, told) = changed;
+        if table.duties.told < table.duties.version
+            && let Some(told) = told
+            && self.is_finished(told, began_ns, patience).await
+        {
+            table.duties.told = table.duties.version;
+        }
+        Ok(encode_item(&table.to_attributes()))
+    }
+
+    /// Waits until all members of the catalogue can read what tables have to do: another one that leads would forget it.
+    /// One that is away is soon replaced.
+    pub(crate) async fn until_duties_are_read(&self, patience: Duration) -> Result<(), ControlError> {
+        let began_ns = self.parts.runtime.now_ns();
+        while !self.catalogue.partition().reads_duties() {
+            self.catalogue.reign()?;
+            if self.parts.runtime.now_ns() - began_ns >= patience.as_nanos() as u64 {
+                let text = "indexes, streams, TTL and transactions require all nodes to be up on this version; \
+                     upgrade them, then run `evenkeel rollout --finish`";
+                return Err(ControlError::Invalid(text.to_owned()));
+            }
+            self.parts.runtime.sleep(RETRY_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Changes the row of a table as far as its duties go. Yields the rows of indexes that change with it.
+    pub(crate) async fn change_duties(
+        self: &Rc<Self>,
+        reign: Reign,
+        table: &mut TableRow,
+        asked: Option<&ArchivedUpdateFullTable>,
+    ) -> Result<Vec<TableRow>, ControlError> {
+        let now_ms = self.now_ms();
+        let Some(asked) = asked else { return self.pay_for_indexes(table, &Throughputs::new()).await };
+        if let Some(change) = asked.stream.as_ref() {
+            change_stream(table, change, now_ms)?;
+        }
+        if let Some(change) = asked.expiry.as_ref() {
+            change_expiry(table, change)?;
+        }
+        if let Some(change) = asked.index.as_ref() {
+            change_indexes(table, change, now_ms)?;
+        }
+        check_duties(table)?;
+        let throughputs = throughputs(&asked.billings, table)?;
+        let mut rows = self.pay_for_indexes(table, &throughputs).await?;
+        rows.extend(self.or_sweep(reign, self.lay_out_indexes(reign, table, &throughputs)).await?);
+        Ok(rows)
+    }
+}
+
+fn invalid<T>(text: impl Into<String>) -> Result<T, ControlError> {
+    Err(ControlError::Invalid(text.into()))
+}
+
+pub(crate) fn malformed(error: RowError) -> ControlError {
+    ControlError::Invalid(format!("cannot decode the table's index, stream and TTL settings: {error}"))
+}
+
+/// The duties with which a table begins.
+fn first_duties(asked: Duties, now_ms: u64) -> Duties {
+    let Duties { mut local, global, stream, expiry, .. } = asked;
+    for (at, index) in local.iter_mut().enumerate() {
+        // There are far fewer, or the table is refused.
+        index.id = u8::try_from(at + 1).unwrap_or(u8::MAX);
+    }
+    let global: Vec<_> = global.into_iter().map(|index| first_index(index, now_ms)).collect();
+    let stream = stream.map(|asked| Stream { since: FIRST_VERSION, made_ms: now_ms, is_on: true, ..asked });
+    let has_any = !local.is_empty() || !global.is_empty() || stream.is_some() || expiry.is_some();
+    let version = if has_any { FIRST_VERSION } else { 0 };
+    Duties { version, local, global, stream, expiry, ..Duties::default() }
+}
+
+/// The duties with which a table begins that has content. Its local indexes are part of that, under their numbers; global
+/// ones are filled anew.
+pub(crate) fn restored_duties(asked: Duties, now_ms: u64) -> Duties {
+    let Duties { local, global, .. } = asked;
+    let global: Vec<_> = global
+        .into_iter()
+        .map(|index| GlobalIndex { status: IndexStatus::Backfilling, ..first_index(index, now_ms) })
+        .collect();
+    let version = if local.is_empty() && global.is_empty() { 0 } else { FIRST_VERSION };
+    Duties { version, local, global, ..Duties::default() }
+}
+
+/// A global index that is to be made. It has no hidden table yet.
+fn first_index(asked: GlobalIndex, now_ms: u64) -> GlobalIndex {
+    GlobalIndex { table: TableId::default(), status: IndexStatus::Creating, made_ms: now_ms, ..asked }
+}
+
+/// The throughput that was named for the indexes of a table.
+fn throughputs(billings: &ArchivedBillings, table: &TableRow) -> Result<Throughputs, ControlError> {
+    let throughputs: Throughputs =
+        billings.iter().map(|named| (named.0.as_str().to_owned(), throughput(&named.1))).collect();
+    let is_there = |name: &String| table.duties.global.iter().any(|index| index.name == *name);
+    if let Some(name) = throughputs.keys().find(|name| !is_there(name)) {
+        return invalid(format!("table {} has no global index {name}", table.name));
+    }
+    Ok(throughputs)
+}
+
+fn change_stream(
+    table: &mut TableRow,
+    change: &ArchivedStreamChange,
+    now_ms: u64,
+) -> Result<(), ControlError> {
+    let stream = &mut table.duties.stream;
+    match (change, stream.as_mut().filter(|stream| stream.is_on)) {
+        (ArchivedStreamChange::On(_), Some(_)) => {
+            invalid(format!("Table already has an enabled stream: TableName: {}", table.name))
+        }
+        (ArchivedStreamChange::On(view), None) => {
+            // The next version of the row is its first one.
+            *stream = Some(Stream { view: view.into(), since: 0, made_ms: now_ms, is_on: true });
+            Ok(())
+        }
+        (ArchivedStreamChange::Off, Some(stream)) => {
+            stream.is_on = false;
+            Ok(())
+        }
+        (ArchivedStreamChange::Off, None) => {
+            invalid(format!("Table has no stream to disable: TableName: {}", table.name))
+        }
+    }
+}
+
+fn change_expiry(table: &mut TableRow, change: &ArchivedExpiryChange) -> Result<(), ControlError> {
+    let now = table.duties.expiry.as_ref().map(|expiry| expiry.attribute.as_str());
+    table.duties.expiry = match (change, now) {
+        (ArchivedExpiryChange::On(attribute), Some(now)) if attribute.as_str() == now => {
+            return invalid("TimeToLive is already enabled");
+        }
+        (ArchivedExpiryChange::On(_), Some(now)) => {
+            return invalid(format!(
+                "TimeToLive is active on a different AttributeName: current AttributeName is {now}"
+            ));
+        }
+        (ArchivedExpiryChange::On(attribute), None) => Some(Expiry { attribute: attribute.to_string() }),
+        (ArchivedExpiryChange::Off, Some(_)) => None,
+        (ArchivedExpiryChange::Off, None) => return invalid("TimeToLive is already disabled"),
+    };
+    Ok(())
+}
+
+/// One index is made or deleted at a time. One that is being filled may be deleted.
+fn change_indexes(
+    table: &mut TableRow,
+    change: &ArchivedIndexChange,
+    now_ms: u64,
+) -> Result<(), ControlError> {
+    let is_under_way = has_index_under_way(table);
+    let indexes = &mut table.duties.global;
+    match change {
+        ArchivedIndexChange::Create(_) if is_under_way => {
+            return Err(ControlError::IndexUnderWay(table.name.clone()));
+        }
+        ArchivedIndexChange::Create(asked) => {
+            let index = first_index(GlobalIndex::decode(asked).map_err(malformed)?, now_ms);
+            if indexes.iter().any(|other| other.name == index.name) {
+                return invalid("Attempting to create an index which already exists");
+            }
+            indexes.push(index);
+        }
+        ArchivedIndexChange::Delete(name) => {
+            let name = name.as_str();
+            let Some(index) = indexes.iter_mut().find(|index| index.name == name) else {
+                return invalid(format!("Cannot delete an index that is not a GlobalSecondaryIndex: {name}"));
+            };
+            if is_under_way && index.status != IndexStatus::Backfilling {
+                return Err(ControlError::IndexUnderWay(table.name.clone()));
+            }
+            index.status = IndexStatus::Deleting;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,131 @@
+//! Tells partitions the settings of their tables, and what they have to do besides keeping items.
+//!
+//! A table's row says what is set. Each group takes that from its own log, so the leaders of all groups are told, again
+//! and again until each group has chosen it. Then a row of the catalogue says so, and the next control plane need not
+//! ask. Telling a group what it knows already changes nothing.
+
+use crate::catalogue::Reign;
+use crate::groups::reconfiguration::waiting;
+use crate::limits::{GROUPS_AT_ONCE, LEADER_PATIENCE, TABLES_AT_ONCE};
+use crate::orders;
+use crate::together::{all, at_most};
+use crate::{Control, ControlError, Finished, StepError};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, TableRow, TableStatus, ToldRow, told_key};
+use evenkeel_model::{Place, TableId, encode_item};
+use evenkeel_partition::WriteError;
+use evenkeel_wire::message::{RenewDuties, RenewSettings};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// What the partitions of a table are told.
+struct News {
+    settings: PartitionSettings,
+    /// The row of a table with duties, as [`RenewDuties`] has it.
+    row: Option<Vec<u8>>,
+}
+
+impl From<&TableRow> for News {
+    fn from(table: &TableRow) -> News {
+        let row = || encode_item(&TableRow { tags: BTreeMap::new(), ..table.clone() }.to_attributes());
+        News { settings: table.for_partitions(), row: (!table.duties.is_none()).then(row) }
+    }
+}
+
+impl<D: Disk, R: Runtime> Control<D, R> {
+    /// Tells the partitions of a table what its row says by then. What it yields tells when all of them know it.
+    pub(crate) fn tell_settings_in_background(self: &Rc<Self>, reign: Reign, table: &TableRow) -> Finished {
+        let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
+        self.in_background(reign, format!("settings of table {name}"), move |control| {
+            let name = Rc::clone(&name);
+            async move { control.tell_settings(reign, id, &name).await }
+        })
+    }
+
+    /// Tells all partitions that may not know the settings of their tables.
+    pub(crate) fn tell_all_settings_in_background(self: &Rc<Self>, reign: Reign) {
+        let what = "sending table settings to partitions".to_owned();
+        self.in_background(reign, what, move |control| async move { control.tell_all_settings(reign).await });
+    }
+
+    async fn tell_all_settings(self: &Rc<Self>, reign: Reign) -> Result<(), StepError> {
+        let told = self.catalogue.told().await?;
+        let mut told: BTreeMap<TableId, u64> = told.into_iter().map(|row| (row.table, row.version)).collect();
+        // In a cluster with single copies a partition may have gone on without its last entries.
+        let may_forget = self.catalogue.partition().redirect().members.places.len() == 1;
+        let mut tables = self.catalogue.tables().await?;
+        tables.retain(|table| {
+            let is_told = told.remove(&table.id).is_some_and(|version| version >= table.version);
+            table.status == TableStatus::Active && (may_forget || !is_told)
+        });
+        // What is left belongs to tables that are gone.
+        let forgotten =
+            all(told.into_keys().map(|table| self.catalogue.delete(reign, told_key(table)))).await;
+        forgotten.into_iter().collect::<Result<(), ControlError>>()?;
+        let telling = tables.iter().map(|table| self.tell_settings(reign, table.id, &table.name));
+        let ended = at_most(TABLES_AT_ONCE, telling).await;
+        // A table that has to wait holds up no other.
+        let waiting = tables.iter().zip(ended).filter(|(_, ended)| ended.is_err());
+        waiting.for_each(|(table, _)| drop(self.tell_settings_in_background(reign, table)));
+        Ok(())
+    }
+
+    /// Tells the partitions of a table what its row says, and notes that they know it. If the row changes meanwhile, that
+    /// is left to whoever changes it.
+    pub(crate) async fn tell_settings(&self, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
+        let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
+        let Some(table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(()) };
+        let told = self.tell_groups(&table).await;
+        let _turn = self.turn_of(name).await?;
+        let now = self.catalogue.table(name).await?.filter(is_open);
+        let Some(mut now) = now.filter(|now| now.version == table.version) else {
+            // The table is being deleted, or whoever has changed it tells the newer settings.
+            return Ok(());
+        };
+        told?;
+        if now.is_split != table.is_split {
+            // Partitions that have come since were not looked for where they are.
+            return Err(StepError::Waiting(format!("table {name} has been split for the first time")));
+        }
+        if now.duties.told < now.duties.version {
+            // Before the other row: whoever finds that one tells nobody again.
+            now.duties.told = now.duties.version;
+            self.catalogue.put_table(reign, &now).await?;
+        }
+        let row = ToldRow { table: id, version: table.version };
+        if self.catalogue.told_of(id).await? != Some(row) {
+            self.catalogue.put_told(reign, row).await?;
+        }
+        Ok(())
+    }
+
+    /// Tells all partitions of a table what this row of it says.
+    pub(crate) async fn tell_groups(&self, table: &TableRow) -> Result<(), StepError> {
+        let (news, rows) = (News::from(table), self.catalogue.partitions_of(table).await?);
+        let told = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| self.tell_group(row, &news))).await;
+        told.into_iter().collect()
+    }
+
+    /// Tells the leader of one group.
+    async fn tell_group(&self, row: &PartitionRow, news: &News) -> Result<(), StepError> {
+        let (partition, generation) = (row.id, row.generation);
+        let settings = RenewSettings { partition, generation, settings: news.settings };
+        let duties = news.row.as_deref().map(|row| RenewDuties { partition, generation, row });
+        let tell = async |at: Place| -> Result<(), StepError> {
+            if at != self.parts.own {
+                self.parts.members.renew_settings(at, &settings).await?;
+                if let Some(duties) = &duties {
+                    self.parts.members.renew_duties(at, duties).await?;
+                }
+                return Ok(());
+            }
+            let failed = |error: WriteError| waiting(row, &error.to_string());
+            orders::renew_settings(&self.parts.shard, &settings, LEADER_PATIENCE).await.map_err(failed)?;
+            if let Some(duties) = &duties {
+                orders::renew_duties(&self.parts.shard, duties, LEADER_PATIENCE).await.map_err(failed)?;
+            }
+            Ok(())
+        };
+        self.ask_leader(row, tell).await
+    }
+}

@@ -1,0 +1,212 @@
+//! Walks through all items of a partition, a page at a time: for an index that is new, and for what may be due.
+//!
+//! A new index gets items as changes of the feed, made under their latches. So they come before later changes of these
+//! items, and behind earlier ones. A page that is walked twice does no harm.
+
+use crate::error::{ReadError, WriteError};
+use crate::mistakes;
+use crate::partition::multi_write::Beside;
+use crate::partition::{Image, Partition};
+use crate::ttl::{DUE_SINCE_MS_MAX, Due, due_ms, kept_until_ms};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::aside::{Aside, behind_item, is_item};
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::changes::{Cause, Change, Walk};
+use evenkeel_model::index::project;
+use evenkeel_model::item::aside_image;
+use evenkeel_model::{ItemView, Slot, StoredHeader, TableId};
+use evenkeel_storage::{Page, RangeQuery};
+use std::rc::Rc;
+
+/// Most data that is read at once, by DynamoDB's item sizes.
+const PAGE_BYTES_MAX: usize = 1024 * 1024;
+/// Most bytes that one entry writes, but for one that is larger by itself.
+const ENTRY_BYTES_MAX: usize = 1024 * 1024;
+
+/// Selects rows by their key and applied image.
+type RowFilter<'a> = &'a dyn Fn(&[u8], &[u8]) -> bool;
+
+/// How far a walk has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Walked {
+    /// The least key that it has not seen; nothing if it has ended.
+    pub next: Option<Vec<u8>>,
+    /// How many rows it has looked at.
+    pub rows: usize,
+    /// Their memory.
+    pub bytes: u64,
+    /// Where what it has found stands in the log; 0 if it has found nothing.
+    pub slot: Slot,
+}
+
+/// What a walk makes of a row.
+enum Found {
+    /// The image of a change that brings it to an index.
+    Refill(Vec<u8>),
+    /// It is due at some time.
+    Due(Due),
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Takes the next items of a walk, at most so many; yields how far it has come. Chosen when it returns.
+    ///
+    /// # Errors
+    /// See [`WriteError`].
+    pub async fn walk(&self, reign: u64, walk: &Walk, items_max: usize) -> Result<Walked, WriteError> {
+        self.walk_filtered(reign, walk, items_max, &|key, _| is_wanted(walk.index, key)).await
+    }
+
+    /// The same for the rows that `filter` accepts.
+    pub(crate) async fn walk_filtered(
+        &self,
+        reign: u64,
+        walk: &Walk,
+        items_max: usize,
+        filter: RowFilter<'_>,
+    ) -> Result<Walked, WriteError> {
+        self.delay_write().await;
+        let (page, next) = self.rows_from(&walk.from, items_max).await.map_err(WriteError::from_read)?;
+        let bytes = page.items.iter().map(|(key, image)| key.len() + image.len()).sum::<usize>() as u64;
+        let mut walked = Walked { next, rows: page.items.len(), bytes, slot: Slot(0) };
+        let rows: Vec<(Rc<[u8]>, Image)> =
+            page.items.into_iter().filter(|(key, image)| filter(key, image)).collect();
+        let careless = self.errs(mistakes::REFILL_WITHOUT_LATCH);
+        let keys: Vec<Rc<[u8]>> = rows.iter().map(|(key, _)| key.clone()).filter(|_| !careless).collect();
+        let latches = self.latches.hold_all(&keys).await;
+        let (mut beside, mut entry_bytes) = (Beside::default(), 0);
+        for (key, read) in rows {
+            let image = match careless {
+                true => Some(read),
+                false => self.newest(&key).await.map_err(WriteError::from_read)?.image,
+            };
+            let (Some(image), task) = (image, self.work.newest()) else { continue };
+            let table = task.as_deref().map(|task| &task.table);
+            let Some(found) = self.found(table, walk.index, &key, &image)? else { continue };
+            let found_bytes = found.bytes();
+            if entry_bytes > 0 && entry_bytes + found_bytes > ENTRY_BYTES_MAX {
+                walked.next = Some(key.to_vec());
+                break;
+            }
+            entry_bytes += found_bytes;
+            match found {
+                Found::Refill(change) => beside.changes.push(change),
+                Found::Due(due) => beside.put.push((due.row(&self.margin), aside_image(&[]))),
+            }
+        }
+        if entry_bytes > 0 {
+            let proposal = self.propose_many(&[], beside, reign)?;
+            drop(latches);
+            self.chosen(proposal).await?;
+            walked.slot = proposal.slot;
+        }
+        Ok(walked)
+    }
+
+    /// Applied rows from a key on, and where to go on behind them. The partition's own rows are left out.
+    async fn rows_from(&self, from: &[u8], most: usize) -> Result<(Page, Option<Vec<u8>>), ReadError> {
+        let (margin, from) = (&self.margin, from.max(&self.row.lower));
+        let is_before = from < margin.begin();
+        let (lower, upper) = match is_before {
+            true => (from, Some(margin.begin())),
+            false => (from.max(margin.end()), self.row.upper.as_deref()),
+        };
+        if upper.is_some_and(|upper| lower >= upper) {
+            // It was split, and the right half goes on.
+            return Ok((Page { items: Vec::new(), more: false }, None));
+        }
+        let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
+        let rows = RangeQuery { lower, upper, reverse: false, items_max: most, bytes_max: PAGE_BYTES_MAX };
+        let page = self.engine.range(self.row.id, rows).await.map_err(|error| self.cannot_read(error))?;
+        let next = match page.items.last().filter(|_| page.more) {
+            Some((last, _)) => Some([&last[..], &[0]].concat()),
+            None => is_before.then(|| margin.end().to_vec()),
+        };
+        Ok((page, next))
+    }
+
+    /// What a walk makes of a row, by the newest duties. A table without any may have names of transactions.
+    fn found(
+        &self,
+        table: Option<&TableRow>,
+        index: TableId,
+        key: &[u8],
+        image: &[u8],
+    ) -> Result<Option<Found>, WriteError> {
+        if index == TableId(0) {
+            return self.found_due(table, key, image);
+        }
+        let Some(table) = table else { return Ok(None) };
+        let Some(index) = table.duties.global.iter().find(|one| one.table == index) else { return Ok(None) };
+        let item = ItemView::parse(image)?;
+        // An item that cannot stand in the index was there before it.
+        let Ok(Some(_)) = index.key.values(&index.name, &item) else { return Ok(None) };
+        let held = index.held(&table.schema);
+        let new = project(&item, held.as_ref());
+        let change = Change {
+            cause: Cause::Refill,
+            stream: 0,
+            index: index.table,
+            key,
+            old: None,
+            old_is_whole: false,
+            new: Some(&new),
+            new_is_whole: held.is_none(),
+        };
+        Ok(Some(Found::Refill(change.encode())))
+    }
+
+    /// When a row is due, if it ever is.
+    fn found_due(
+        &self,
+        table: Option<&TableRow>,
+        key: &[u8],
+        image: &[u8],
+    ) -> Result<Option<Found>, WriteError> {
+        let at_ms = if is_item(key) {
+            let expiry = table.and_then(|table| table.duties.expiry.as_ref());
+            let Some(expiry) = expiry else { return Ok(None) };
+            let now_ms = self.hub.runtime.wall_ns() / 1_000_000;
+            due_ms(&ItemView::parse(image)?, &expiry.attribute)
+                .filter(|at_ms| at_ms.saturating_add(DUE_SINCE_MS_MAX) >= now_ms)
+        } else {
+            Some(kept_until_ms(StoredHeader::read(image)?))
+        };
+        Ok(at_ms.map(|at_ms| Found::Due(Due { at_ms, key: key.to_vec() })))
+    }
+}
+
+impl Found {
+    fn bytes(&self) -> usize {
+        match self {
+            Found::Refill(change) => change.len(),
+            Found::Due(due) => size_of::<u64>() + due.key.len(),
+        }
+    }
+}
+
+/// Whether a walk is about rows with such a key: for an index about items, for what may be due also about the names of
+/// transactions behind them.
+fn is_wanted(index: TableId, key: &[u8]) -> bool {
+    let token = behind_item(&[], Aside::Token, &[]);
+    let is_token =
+        || key.len().checked_sub(size_of::<u128>()).is_some_and(|end| key[..end].ends_with(&token));
+    is_item(key) || index == TableId(0) && is_token()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::index::local_key;
+    use evenkeel_model::key::encode_key;
+    use evenkeel_model::{KeyValue, Number};
+
+    #[test]
+    fn a_walk_looks_at_items_and_only_one_for_what_is_due_at_names_of_transactions() {
+        let text = |text: &str| KeyValue::S(text.to_owned());
+        let item = encode_key(&text("p"), Some(&KeyValue::N(Number::from(300))));
+        let token = behind_item(&item, Aside::Token, &[0; 16]);
+        let local = local_key(2, &text("a long enough sort key"), &item).unwrap();
+        let wanted = |index| [&item, &token, &local].map(|key| is_wanted(TableId(index), key));
+        assert_eq!((wanted(0), wanted(9)), ([true, true, false], [true, false, false]));
+    }
+}

@@ -1,0 +1,217 @@
+//! Partitions of a global index: they take the changes of the table's partitions, each once and in order.
+//!
+//! For each feed a cursor says up to where they have it. It is changed in the same entry as the rows. A batch that does
+//! not begin at the cursor comes late, or from somebody who does not know it: it is answered with the cursor, and
+//! changes nothing.
+
+use crate::error::{ReadError, WriteError};
+use crate::mistakes;
+use crate::partition::Partition;
+use crate::partition::batch::Checked;
+use crate::partition::write::{Proposal, stamped};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::aside::{Aside, Margin};
+use evenkeel_model::catalogue::duties::Role;
+use evenkeel_model::item::{HEADER_BYTES, aside_image};
+use evenkeel_model::{ItemError, Slot, StoredHeader, Timestamp};
+use evenkeel_storage::{Operation, RangeQuery, Refused};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Most cursors that are read from the engine at once.
+const READ_AT_ONCE: usize = 10_000;
+
+/// What a partition has of the feeds of others, as last proposed in this reign.
+#[derive(Default)]
+pub(crate) struct Cursors {
+    /// By feed; nothing until they are read in this reign.
+    known: RefCell<Option<BTreeMap<u64, Cursor>>>,
+}
+
+/// What a partition has of a feed.
+#[derive(Clone, Copy, Default)]
+struct Cursor {
+    /// The last slot.
+    upto: Slot,
+    /// The entry that says so; 0 if it was applied when this was read.
+    at: Slot,
+}
+
+/// Rows that follow from a feed's changes.
+#[derive(Clone, Debug)]
+pub struct Batch<'a> {
+    /// The feed.
+    pub feed: u64,
+    /// They follow from the changes behind this slot.
+    pub after: Slot,
+    /// They do up to this one.
+    pub upto: Slot,
+    /// Keys with their items, as `model::encode_item` made them, or nothing for rows that go; each key once.
+    pub rows: Vec<(&'a [u8], Option<&'a [u8]>)>,
+}
+
+impl Cursors {
+    /// Nothing is known when a reign begins.
+    pub fn begin_reign(&self) {
+        self.known.take();
+    }
+
+    fn are_known(&self) -> bool {
+        self.known.borrow().is_some()
+    }
+
+    /// What there is of a feed; nothing if that is not known.
+    fn of(&self, feed: u64) -> Option<Cursor> {
+        self.known.borrow().as_ref().map(|known| known.get(&feed).copied().unwrap_or_default())
+    }
+
+    fn note(&self, feed: u64, cursor: Cursor) {
+        if let Some(known) = self.known.borrow_mut().as_mut() {
+            known.insert(feed, cursor);
+        }
+    }
+}
+
+/// The key and the image of a cursor.
+fn row(margin: &Margin, feed: u64, upto: Slot) -> (Rc<[u8]>, Vec<u8>) {
+    (Rc::from(margin.key(Aside::Cursor, &feed.to_be_bytes())), aside_image(&upto.0.to_le_bytes()))
+}
+
+/// The feed and the slot that such a row names.
+fn parse(margin: &Margin, key: &[u8], image: &[u8]) -> Result<(u64, Slot), ItemError> {
+    let feed = margin.parse(key).and_then(|(_, feed)| feed.try_into().ok()).map(u64::from_be_bytes);
+    let upto = image.get(HEADER_BYTES..).and_then(|slot| slot.try_into().ok()).map(u64::from_le_bytes);
+    let malformed = || ItemError::Malformed("invalid change feed cursor".to_owned());
+    feed.zip(upto.map(Slot)).ok_or_else(malformed)
+}
+
+fn header_of(image: &[u8]) -> StoredHeader {
+    StoredHeader::read(image).expect("it was made here")
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Takes a batch, if it has everything up to where that begins; yields up to where it has the feed then, durably.
+    ///
+    /// # Errors
+    /// See [`WriteError`].
+    pub async fn take_changes(&self, batch: &Batch<'_>) -> Result<Slot, WriteError> {
+        self.count_request();
+        let rows = self.check_all(batch.rows.iter().copied())?;
+        self.lead().await?;
+        self.spare_room().await?;
+        // A partition that does not know what it is for would lose its cursors in a split.
+        let is_index = self.work.newest().is_some_and(|task| task.table.duties.role == Role::Index);
+        if !is_index {
+            return Err(Refused::Busy.into());
+        }
+        self.know_cursors().await?;
+        // Nothing is awaited from here to the proposal.
+        let known = self.reign().zip(self.cursors.of(batch.feed));
+        let Some((reign, cursor)) = known else { return Err(self.redirect().into()) };
+        let is_next = cursor.upto == batch.after && batch.upto > batch.after;
+        if !is_next && !self.errs(mistakes::CURSOR_IGNORED) {
+            if !self.errs(mistakes::CURSOR_BEFORE_CHOSEN) {
+                self.settled(Some(cursor.at), reign).await?;
+            }
+            return Ok(cursor.upto);
+        }
+        let proposal = self.propose_batch(rows, batch, reign)?;
+        self.cursors.note(batch.feed, Cursor { upto: batch.upto, at: proposal.slot });
+        if !self.errs(mistakes::CURSOR_BEFORE_CHOSEN) {
+            self.chosen(proposal).await?;
+        }
+        Ok(batch.upto)
+    }
+
+    /// Proposes the rows of a batch, and in the same entry the cursor behind it.
+    fn propose_batch(
+        &self,
+        rows: Vec<Checked<'_>>,
+        batch: &Batch<'_>,
+        reign: u64,
+    ) -> Result<Proposal, WriteError> {
+        let (key, image) = row(&self.margin, batch.feed, batch.upto);
+        let cursor = (key, Some((&image[..], header_of(&image))));
+        if self.errs(mistakes::CURSOR_APART) {
+            self.propose_all(&rows, reign)?;
+            return self.propose_all(&[cursor], reign);
+        }
+        let all: Vec<Checked<'_>> = rows.into_iter().chain([cursor]).collect();
+        self.propose_all(&all, reign)
+    }
+
+    /// Reads the cursors, unless that was done in this reign. It waits until everything is applied that this leader has
+    /// adopted.
+    ///
+    /// # Errors
+    /// See [`WriteError`].
+    pub(crate) async fn know_cursors(&self) -> Result<(), WriteError> {
+        if self.cursors.are_known() {
+            return Ok(());
+        }
+        let reading: Rc<[u8]> = Rc::from(self.margin.key(Aside::Cursor, &[]));
+        let _one_at_a_time = self.latches.hold(&reading).await;
+        if self.cursors.are_known() {
+            return Ok(());
+        }
+        let Some(reign) = self.reign() else { return Err(self.redirect().into()) };
+        let end = self.group.borrow().replica.end().slot;
+        if !self.errs(mistakes::CURSORS_READ_EARLY) {
+            self.chosen(Proposal { slot: end, reign }).await?;
+        }
+        let known = self.read_cursors().await.map_err(WriteError::from_read)?;
+        if self.reign() != Some(reign) {
+            return Err(self.redirect().into());
+        }
+        self.cursors.known.replace(Some(known));
+        Ok(())
+    }
+
+    async fn read_cursors(&self) -> Result<BTreeMap<u64, Cursor>, ReadError> {
+        let (mut lower, upper) = self.margin.rows(Aside::Cursor);
+        let mut known = BTreeMap::new();
+        loop {
+            let (items_max, bytes_max) = (READ_AT_ONCE, usize::MAX);
+            let rows = RangeQuery { lower, upper: Some(upper.clone()), reverse: false, items_max, bytes_max };
+            let page = self.engine.range(self.row.id, rows).await.map_err(|error| self.cannot_read(error))?;
+            for (key, image) in &page.items {
+                let (feed, upto) = parse(&self.margin, key, image)?;
+                known.insert(feed, Cursor { upto, at: Slot(0) });
+            }
+            match page.items.last().filter(|_| page.more) {
+                Some((last, _)) => lower = [&last[..], &[0]].concat(),
+                None => return Ok(known),
+            }
+        }
+    }
+
+    /// The cursors as last proposed, as rows of another margin.
+    pub(crate) fn cursor_rows(&self, margin: &Margin, slot: Slot, timestamp: Timestamp) -> Vec<Operation> {
+        if self.errs(mistakes::CURSORS_LOST_IN_SPLIT) {
+            return Vec::new();
+        }
+        let known = self.cursors.known.borrow();
+        let put = |(&feed, cursor): (&u64, &Cursor)| {
+            let (key, image) = row(margin, feed, cursor.upto);
+            Operation::Put { key, image: stamped(&image, header_of(&image), slot, timestamp) }
+        };
+        known.iter().flatten().map(put).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::hex::Hex;
+
+    #[test]
+    fn the_bytes_of_a_cursor_are_frozen() {
+        let margin = Margin::of(&[7; 8]);
+        let (key, image) = row(&margin, 0x0102, Slot(0x0304));
+        assert_eq!(Hex(&key).to_string(), "0707070707070707000000030000000000000102");
+        assert_eq!(Hex(&image[HEADER_BYTES..]).to_string(), "0403000000000000");
+        assert_eq!(parse(&margin, &key, &image), Ok((0x0102, Slot(0x0304))));
+        assert!(parse(&margin, &key[..15], &image).is_err() && parse(&margin, &key, &image[..39]).is_err());
+    }
+}

@@ -1,0 +1,341 @@
+//! What follows from a change of an item, in the same entry: rows of local indexes, a change for global indexes and the
+//! stream, and when the item is due.
+
+use super::features::Task;
+use crate::error::WriteError;
+use crate::mistakes;
+use crate::partition::entry_size::{check_item_key, check_row_bytes};
+use crate::partition::write::stamped;
+use crate::partition::{Change as Wish, Image, Partition};
+use crate::ttl::{DUE_SINCE_MS_MAX, due_key, due_ms};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::aside::{Aside, Margin, is_item};
+use evenkeel_model::catalogue::duties::{Duties, GlobalIndex, LocalIndex};
+use evenkeel_model::changes::{Cause, Change, Turn};
+use evenkeel_model::index::{IndexFault, Projection, local_key, project, projected};
+use evenkeel_model::item::{aside_image, set_aside, stored_item_bytes};
+use evenkeel_model::limits::{COLLECTION_BYTES_MAX, ITEM_BYTES_MAX, SORT_KEY_BYTES_MAX};
+use evenkeel_model::{ItemError, ItemView, KeyValue, Slot, StoredHeader, TableId, Timestamp, stamp_item};
+use evenkeel_storage::{Operation, Operations};
+use std::rc::Rc;
+
+/// Rows that follow from a change; without any this takes no memory.
+#[derive(Default)]
+pub(crate) struct Consequences {
+    /// Keys with their images, or nothing for rows that go.
+    rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// Images of changes, which get the next turns of the feed.
+    changes: Vec<Vec<u8>>,
+    /// Data of an item's rows in local indexes.
+    indexed_bytes: u64,
+}
+
+/// An encoded item.
+#[derive(Clone, Copy)]
+struct Item<'a> {
+    bytes: &'a [u8],
+    view: ItemView<'a>,
+}
+
+impl<'a> Item<'a> {
+    /// An item that was stored.
+    fn stored(image: &'a Image) -> Result<Item<'a>, ItemError> {
+        Ok(Item { bytes: image, view: ItemView::parse(image)? })
+    }
+
+    /// An item that is to be stored.
+    fn new(bytes: &'a [u8]) -> Result<Item<'a>, ItemError> {
+        Ok(Item { bytes, view: ItemView::check(bytes)? })
+    }
+
+    /// What an index holds of it, encoded and not stamped.
+    fn held(self, held: &Projection) -> Vec<u8> {
+        match projected(held, std::iter::empty()) {
+            None => {
+                let mut copy = self.bytes.to_vec();
+                let item_bytes = self.view.header().item_bytes;
+                stamp_item(&mut copy, StoredHeader { item_bytes, timestamp: Timestamp(0), slot: Slot(0) });
+                copy
+            }
+            names => project(&self.view, names.as_ref()),
+        }
+    }
+}
+
+/// Puts a row that is no item in its place.
+pub(crate) fn put_aside(key: Vec<u8>, image: &[u8], slot: Slot, timestamp: Timestamp) -> Operation {
+    let header = StoredHeader::read(image).expect("it was made here");
+    Operation::Put { key: Rc::from(key), image: stamped(image, header, slot, timestamp) }
+}
+
+/// The value by which an item stands in a local index; nothing if it is not in there.
+fn sort_value(index: &LocalIndex, item: &ItemView<'_>) -> Result<Option<KeyValue>, IndexFault> {
+    let value = index.sort.value_for(&index.name, item)?;
+    match value.as_ref().is_some_and(|value| value.size_bytes() > SORT_KEY_BYTES_MAX) {
+        true => Err(IndexFault::Long { index: index.name.clone(), is_sort: true }),
+        false => Ok(value),
+    }
+}
+
+/// The key of the row that an item with this key has in a local index, if it has one.
+pub(crate) fn row_key(index: &LocalIndex, item: &ItemView<'_>, key: &[u8]) -> Option<Vec<u8>> {
+    local_key(index.id, &sort_value(index, item).ok()??, key)
+}
+
+/// What keeps an item from standing in an index, a wrong type before everything else. What was so before is no fault: the
+/// index may be newer than the item.
+fn fault(duties: &Duties, old: Option<ItemView<'_>>, new: ItemView<'_>) -> Option<IndexFault> {
+    let local = duties.local.iter().filter_map(|index| {
+        let fault = |item: &ItemView<'_>| sort_value(index, item).err();
+        new_fault(old, new, fault)
+    });
+    let global = duties.followed().filter_map(|index| {
+        let fault = |item: &ItemView<'_>| index.key.values(&index.name, item).err();
+        new_fault(old, new, fault)
+    });
+    let mut first = None;
+    for fault in local.chain(global) {
+        if matches!(fault, IndexFault::Type { .. }) {
+            return Some(fault);
+        }
+        first.get_or_insert(fault);
+    }
+    first
+}
+
+fn new_fault(
+    old: Option<ItemView<'_>>,
+    new: ItemView<'_>,
+    fault: impl Fn(&ItemView<'_>) -> Option<IndexFault>,
+) -> Option<IndexFault> {
+    let found = fault(&new)?;
+    let before = old.and_then(|old| fault(&old));
+    (before.as_ref() != Some(&found)).then_some(found)
+}
+
+/// The image of the change that others have to hear of, if it changes anything for them.
+fn change_of(
+    task: &Task,
+    key: &[u8],
+    old: Option<Item<'_>>,
+    new: Option<Item<'_>>,
+    cause: Cause,
+) -> Option<Vec<u8>> {
+    let (stream, duties) = (task.stream(), &task.table.duties);
+    if stream == 0 && duties.followed().next().is_none() {
+        return None;
+    }
+    let whole = Projection::All;
+    let held = if stream == 0 { &task.global } else { &whole };
+    let (mut before, after) = (old.map(|item| item.held(held)), new.map(|item| item.held(held)));
+    if before == after {
+        return None;
+    }
+    if stream == 0 {
+        let is_in = |index: &GlobalIndex, item: &Item<'_>| {
+            index.key.values(&index.name, &item.view).is_ok_and(|values| values.is_some())
+        };
+        let is_in_any = |item: &Item<'_>| duties.followed().any(|index| is_in(index, item));
+        if ![old, new].iter().flatten().any(is_in_any) {
+            return None;
+        }
+        before = old.map(|item| item.held(&task.global_keys));
+    }
+    let change = Change {
+        cause,
+        stream,
+        index: TableId::default(),
+        key,
+        old: before.as_deref(),
+        old_is_whole: stream > 0,
+        new: after.as_deref(),
+        new_is_whole: *held == Projection::All,
+    };
+    Some(change.encode())
+}
+
+impl Consequences {
+    /// Adds them to what an entry changes, behind its items.
+    pub(crate) fn add_to(self, margin: &Margin, slot: Slot, timestamp: Timestamp, to: &mut Operations) {
+        to.extend(self.rows.into_iter().map(|(key, image)| match image {
+            Some(image) => put_aside(key, &image, slot, timestamp),
+            None => Operation::Delete { key: Rc::from(key) },
+        }));
+        to.extend((0..).zip(self.changes).map(|(ordinal, image)| {
+            let key = margin.key(Aside::Change, &Turn { slot, ordinal }.to_bytes());
+            put_aside(key, &image, slot, timestamp)
+        }));
+    }
+
+    /// Takes in what else follows from the same entry.
+    pub(crate) fn join(&mut self, other: Consequences) {
+        self.rows.extend(other.rows);
+        self.changes.extend(other.changes);
+    }
+
+    /// Takes in changes that somebody else has made.
+    pub(crate) fn add_changes(&mut self, images: Vec<Vec<u8>>) {
+        self.changes.extend(images);
+    }
+
+    /// How much the feed grows.
+    pub(crate) fn change_bytes(&self) -> u64 {
+        self.changes.iter().map(|image| image.len() as u64).sum()
+    }
+
+    fn add_local(&mut self, task: &Task, key: &[u8], old: Option<Item<'_>>, new: Option<Item<'_>>) {
+        for (index, held) in task.table.duties.local.iter().zip(&task.local) {
+            let row = |item: Item<'_>| {
+                let row = row_key(index, &item.view, key)?;
+                let mut image = item.held(held);
+                set_aside(&mut image);
+                Some((row, image))
+            };
+            let (before, after) = (old.and_then(row), new.and_then(row));
+            self.indexed_bytes += after.as_ref().map_or(0, |(_, image)| stored_item_bytes(image));
+            if before == after {
+                continue;
+            }
+            let stays = |gone: &[u8]| after.as_ref().is_some_and(|(row, _)| row == gone);
+            let gone = before.map(|(row, _)| row).filter(|row| !stays(row));
+            self.rows.extend(gone.map(|row| (row, None)));
+            self.rows.extend(after.map(|(row, image)| (row, Some(image))));
+        }
+    }
+
+    /// An item was due at one time, and is at another.
+    fn add_due(
+        &mut self,
+        margin: &Margin,
+        key: &[u8],
+        old_ms: Option<u64>,
+        new_ms: Option<u64>,
+        now_ms: u64,
+    ) {
+        if old_ms == new_ms {
+            return;
+        }
+        let row = |ms: u64| due_key(margin, ms, key);
+        self.rows.extend(old_ms.map(|ms| (row(ms), None)));
+        let expires = new_ms.filter(|ms| ms.saturating_add(DUE_SINCE_MS_MAX) >= now_ms);
+        self.rows.extend(expires.map(|ms| (row(ms), Some(aside_image(&[])))));
+    }
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// What follows if an item takes the place of another one.
+    ///
+    /// # Errors
+    /// The item cannot stand in an index of the table, and somebody has asked for it. Otherwise it is left out there.
+    pub(crate) fn consequences(
+        &self,
+        task: &Task,
+        key: &[u8],
+        old: Option<&Image>,
+        new: Option<&[u8]>,
+        cause: Cause,
+    ) -> Result<Consequences, WriteError> {
+        self.follow(task, key, old, new, cause, cause != Cause::Request)
+    }
+
+    /// The same. An item that was checked before, maybe by other duties, is left out of indexes where it cannot stand.
+    pub(crate) fn follow(
+        &self,
+        task: &Task,
+        key: &[u8],
+        old: Option<&Image>,
+        new: Option<&[u8]>,
+        cause: Cause,
+        is_checked: bool,
+    ) -> Result<Consequences, WriteError> {
+        let mut found = Consequences::default();
+        if !task.has_consequences() {
+            return Ok(found);
+        }
+        let duties = &task.table.duties;
+        let (old, new) = (old.map(Item::stored).transpose()?, new.map(Item::new).transpose()?);
+        found.add_local(task, key, old, new);
+        if let Some(new) = new.filter(|_| !is_checked) {
+            if let Some(fault) = fault(duties, old.map(|old| old.view), new.view) {
+                return Err(fault.into());
+            }
+            if u64::from(new.view.header().item_bytes) + found.indexed_bytes > ITEM_BYTES_MAX as u64 {
+                return Err(IndexFault::Large.into());
+            }
+        }
+        let change = change_of(task, key, old, new, cause);
+        if new.is_some() && !is_checked {
+            check_row_bytes(change.as_ref().map_or(0, Vec::len))?;
+        }
+        let change = change.filter(|_| !self.errs(mistakes::CHANGE_LEFT_OUT));
+        if self.errs(mistakes::CHANGE_DOUBLED) {
+            found.changes.extend(change.clone());
+        }
+        found.changes.extend(change);
+        if let Some(expiry) = &duties.expiry {
+            let due = |item: Item<'_>| due_ms(&item.view, &expiry.attribute);
+            let now_ms = self.hub.runtime.wall_ns() / 1_000_000;
+            found.add_due(&self.margin, key, old.and_then(due), new.and_then(due), now_ms);
+        }
+        Ok(found)
+    }
+
+    /// Reports an item with a wrong type in the key of an index also if the condition of its write does not hold, as DynamoDB
+    /// does. What an update makes of an item comes behind the condition.
+    ///
+    /// # Errors
+    /// [`WriteError::IndexKey`].
+    pub(crate) fn check_types(&self, change: Wish<'_>, old: Option<&Image>) -> Result<(), WriteError> {
+        let task = self.work.newest().filter(|task| task.has_indexes());
+        let (Some(task), Wish::Put(item)) = (task, change) else { return Ok(()) };
+        // Whatever else is wrong comes behind the condition.
+        let Ok(item) = ItemView::check(item) else { return Ok(()) };
+        let old = old.map(Item::stored).transpose()?.map(|old| old.view);
+        match fault(&task.table.duties, old, item) {
+            Some(fault @ IndexFault::Type { .. }) => Err(fault.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether there is no room for more with the partition key.
+    ///
+    /// # Errors
+    /// Nobody may write the key now.
+    pub(crate) async fn is_full_for(&self, key: &[u8]) -> Result<bool, WriteError> {
+        match self.may_write(key).await {
+            Err(WriteError::CollectionFull) => Ok(true),
+            allowed => allowed.map(|()| false),
+        }
+    }
+
+    /// Whether anybody may write this key now: not if the partition belongs to an index, if an index is too far behind, or
+    /// if there is too much data with the partition key.
+    ///
+    /// # Errors
+    /// [`WriteError::NotForClients`], [`WriteError::Behind`], [`WriteError::CollectionFull`]; a smaller item may still be
+    /// written after the last one.
+    pub(crate) async fn may_write(&self, key: &[u8]) -> Result<(), WriteError> {
+        let Some(task) = self.work.newest() else { return Ok(()) };
+        if task.is_of_index() {
+            return Err(WriteError::NotForClients);
+        }
+        check_item_key(key)?;
+        if !is_item(key) {
+            return Err(ItemError::Malformed("the key is reserved for a system row".to_owned()).into());
+        }
+        let duties = &task.table.duties;
+        if let Some(behind) = self.work.behind(|| self.hub.runtime.now_ns()) {
+            let index = duties.global.iter().find(|index| index.table == behind);
+            return Err(WriteError::Behind(index.map_or_else(String::new, |index| index.name.clone())));
+        }
+        let is_large = || self.engine.counts(self.row.id).bytes >= COLLECTION_BYTES_MAX;
+        // In memory of its own, because few partitions are that large.
+        if !duties.local.is_empty()
+            && is_large()
+            && Box::pin(self.weigh(key)).await.map_err(WriteError::from_read)? >= COLLECTION_BYTES_MAX
+        {
+            return Err(WriteError::CollectionFull);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,271 @@
+//! What its table has a partition do besides keeping items, as its leader knows: from the newest note in its log, applied
+//! or not. So every entry of a reign says what follows from it by the same rules, whoever led before.
+
+use super::FeedReport;
+use super::lag::Lag;
+use crate::format::features::KnownTable;
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::catalogue::duties::{GlobalIndex, Role};
+use evenkeel_model::changes::Head;
+use evenkeel_model::index::{Projection, projected};
+use evenkeel_model::{KeyAttribute, Slot, TableId};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// What there is to do in this reign.
+#[derive(Default)]
+pub(crate) struct Work {
+    newest: RefCell<Option<Rc<Task>>>,
+    /// In memory of its own, because few partitions have one.
+    feed: RefCell<Option<Box<Feed>>>,
+}
+
+/// What a table has its partitions do.
+#[derive(Debug)]
+pub struct Task {
+    /// The table's row.
+    pub table: TableRow,
+    /// The slot of the entry that says so, or a later one.
+    pub slot: Slot,
+    /// What each local index holds of an item, the keys included.
+    pub(crate) local: Vec<Projection>,
+    /// What global indexes together hold of an item, the keys included.
+    pub(crate) global: Projection,
+    /// By which attributes global indexes find the row of an item.
+    pub(crate) global_keys: Projection,
+}
+
+/// What a leader knows of its feed, as last proposed.
+#[derive(Default)]
+struct Feed {
+    /// Whether the head was read in this reign.
+    is_read: bool,
+    head: Option<Head>,
+    /// Nothing behind this slot has changes.
+    end: Slot,
+    lag: Lag,
+}
+
+/// What is named, as a projection.
+fn only<'a>(names: impl IntoIterator<Item = &'a str>) -> Projection {
+    Projection::Include(names.into_iter().map(str::to_owned).collect())
+}
+
+fn names<'a>(keys: impl IntoIterator<Item = &'a KeyAttribute>) -> impl Iterator<Item = &'a str> {
+    keys.into_iter().map(|key| key.name.as_str())
+}
+
+fn key_of(index: &GlobalIndex) -> impl Iterator<Item = &str> {
+    names(index.key.partition.iter().chain(&index.key.sort))
+}
+
+impl Task {
+    /// Prepares what each change of an item needs.
+    pub(crate) fn new(table: TableRow, slot: Slot) -> Task {
+        let (schema, duties) = (&table.schema, &table.duties);
+        let own = || names([&schema.partition].into_iter().chain(&schema.sort));
+        let local = duties.local.iter().map(|index| {
+            let held = projected(&index.projection, own().chain([index.sort.name.as_str()]));
+            held.map_or(Projection::All, only)
+        });
+        let local = local.collect();
+        let global = duties.followed().map(|index| projected(&index.projection, own().chain(key_of(index))));
+        let global: Option<Vec<BTreeSet<&str>>> = global.collect();
+        let global = global.map(|held| held.into_iter().flatten().collect::<BTreeSet<_>>());
+        let global = global.map_or(Projection::All, only);
+        let global_keys = only(duties.followed().flat_map(key_of).collect::<BTreeSet<_>>());
+        Task { table, slot, local, global, global_keys }
+    }
+
+    /// The version of the row that switched on the stream; 0 if none is on.
+    pub(crate) fn stream(&self) -> u64 {
+        let stream = self.table.duties.stream.filter(|stream| stream.is_on);
+        stream.map_or(0, |stream| stream.since)
+    }
+
+    /// Whether items must suit an index.
+    pub(crate) fn has_indexes(&self) -> bool {
+        let duties = &self.table.duties;
+        !duties.local.is_empty() || duties.followed().next().is_some()
+    }
+
+    /// Whether anything follows from changes of items.
+    pub(crate) fn has_consequences(&self) -> bool {
+        self.has_indexes() || self.stream() > 0 || self.table.duties.expiry.is_some()
+    }
+
+    /// Whether the partition belongs to an index itself.
+    pub(crate) fn is_of_index(&self) -> bool {
+        self.table.duties.role == Role::Index
+    }
+}
+
+impl Feed {
+    fn report(&self) -> Option<FeedReport> {
+        let Head { feed, sent, shards, .. } = self.head.as_ref()?;
+        let sent = sent.iter().map(|sent| {
+            let upto = sent.upto.max(self.lag.upto(sent.index));
+            (sent.index, upto, sent.filled > Slot(0) && sent.filled <= upto)
+        });
+        Some(FeedReport { feed: *feed, end: self.end, sent: sent.collect(), shards: shards.clone() })
+    }
+}
+
+impl Work {
+    /// Whether there is anything to do.
+    pub fn is_any(&self) -> bool {
+        self.newest.borrow().is_some()
+    }
+
+    /// Whether something follows from changes of items, so that a write has to know the item before. A table may have had an
+    /// index once.
+    pub fn follows_items(&self) -> bool {
+        self.newest.borrow().as_deref().is_some_and(Task::has_consequences)
+    }
+
+    /// By which each entry is made that is proposed from now on.
+    pub fn newest(&self) -> Option<Rc<Task>> {
+        self.newest.borrow().clone()
+    }
+
+    /// A reign begins; `newest` is what the log says last, and where. `end` is the slot of the log's last entry.
+    pub fn begin_reign(&self, newest: Option<(Slot, Rc<KnownTable>)>, end: Slot) {
+        self.feed.replace(newest.is_some().then(|| Box::new(Feed { end, ..Feed::default() })));
+        self.newest.replace(None);
+        if let Some((slot, known)) = newest {
+            self.set(Task::new(known.row.clone(), slot));
+        }
+    }
+
+    /// Acts by another row from now on.
+    pub(crate) fn set(&self, task: Task) {
+        if !task.is_of_index() {
+            let followed = task.table.duties.followed().map(|index| index.table);
+            self.with_feed(|feed| feed.lag.follow(followed));
+        }
+        self.newest.replace(Some(Rc::new(task)));
+    }
+
+    fn with_feed<T>(&self, act: impl FnOnce(&mut Feed) -> T) -> T {
+        act(self.feed.borrow_mut().get_or_insert_default())
+    }
+
+    /// The head as last proposed, if there is one; nothing before it was read in this reign.
+    pub(crate) fn head(&self) -> Option<Option<Head>> {
+        let feed = self.feed.borrow();
+        feed.as_ref().filter(|feed| feed.is_read).map(|feed| feed.head.clone())
+    }
+
+    /// Takes note of the head that is proposed.
+    pub(crate) fn set_head(&self, head: Option<Head>) {
+        self.with_feed(|feed| (feed.is_read, feed.head) = (true, head));
+    }
+
+    /// What there is to say of the feed, if there is one; nothing before its head was read in this reign.
+    pub(crate) fn report(&self) -> Option<Option<FeedReport>> {
+        let feed = self.feed.borrow();
+        feed.as_ref().filter(|feed| feed.is_read).map(|feed| feed.report())
+    }
+
+    /// Where the last changes are.
+    pub(crate) fn feed_end(&self) -> Slot {
+        self.feed.borrow().as_ref().map_or(Slot(0), |feed| feed.end)
+    }
+
+    /// An entry is proposed with changes of so many bytes.
+    pub(crate) fn note_changes(&self, slot: Slot, bytes: u64, now_ns: u64) {
+        self.with_feed(|feed| {
+            feed.end = slot;
+            feed.lag.grow(slot, bytes, now_ns);
+        });
+    }
+
+    /// An index has everything up to a slot.
+    pub(crate) fn note_sent(&self, index: TableId, upto: Slot, unsent_bytes: u64) {
+        self.with_feed(|feed| feed.lag.reach(index, upto, unsent_bytes));
+    }
+
+    /// An index that lacks too much, if there is one.
+    pub(crate) fn behind(&self, now_ns: impl FnOnce() -> u64) -> Option<TableId> {
+        self.feed.borrow().as_ref().and_then(|feed| feed.lag.behind(now_ns))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::features::tests::table;
+    use evenkeel_model::catalogue::duties::{IndexStatus, LocalIndex};
+    use evenkeel_model::index::IndexKey;
+    use evenkeel_model::{KeyType, changes::Sent};
+
+    fn attribute(name: &str) -> KeyAttribute {
+        KeyAttribute { name: name.to_owned(), key_type: KeyType::S }
+    }
+
+    fn global(table: u64, key: &str, projection: Projection) -> GlobalIndex {
+        GlobalIndex {
+            name: key.to_owned(),
+            table: TableId(table),
+            status: IndexStatus::Active,
+            made_ms: 0,
+            key: IndexKey { partition: vec![attribute(key)], sort: Vec::new() },
+            projection,
+        }
+    }
+
+    fn task(global: Vec<GlobalIndex>) -> Task {
+        let mut row = table(5).row.clone();
+        row.duties.local = vec![LocalIndex {
+            id: 1,
+            name: "l".into(),
+            sort: attribute("at"),
+            projection: Projection::KeysOnly,
+        }];
+        row.duties.global = global;
+        Task::new(row, Slot(4))
+    }
+
+    fn include(names: &[&str]) -> Projection {
+        only(names.iter().copied())
+    }
+
+    #[test]
+    fn all_global_indexes_together_say_what_a_change_holds() {
+        let some = global(8, "a", include(&["x"]));
+        let one = task(vec![some.clone(), global(9, "b", Projection::KeysOnly)]);
+        assert_eq!(one.local, [include(&["at", "id"])]);
+        assert_eq!((one.global, one.global_keys), (include(&["a", "b", "id", "x"]), include(&["a", "b"])));
+        assert_eq!(task(vec![some, global(9, "b", Projection::All)]).global, Projection::All);
+    }
+
+    #[test]
+    fn nothing_follows_from_items_once_a_table_has_nothing_to_do_any_more() {
+        let work = Work::default();
+        assert!(!work.follows_items());
+        work.set(task(Vec::new()));
+        assert!(work.follows_items(), "there is a local index");
+        let mut row = table(6).row.clone();
+        row.duties.expiry = None;
+        work.set(Task::new(row, Slot(5)));
+        assert!(work.is_any() && !work.follows_items());
+    }
+
+    #[test]
+    fn an_index_is_filled_once_it_has_the_last_of_what_was_read_for_it() {
+        let work = Work::default();
+        work.set(task(vec![global(8, "a", Projection::All)]));
+        assert_eq!(work.report(), None, "the head was not read");
+        let sent = Sent { index: TableId(8), since: Slot(3), upto: Slot(4), filled: Slot(0) };
+        for (filled, upto, is_filled) in [(0, 9, false), (7, 6, false), (7, 7, true)] {
+            work.set(task(Vec::new()));
+            work.set(task(vec![global(8, "a", Projection::All)]));
+            let sent = Sent { filled: Slot(filled), ..sent };
+            work.set_head(Some(Head { sent: vec![sent], ..Head::default() }));
+            work.note_sent(TableId(8), Slot(upto), 0);
+            let report = work.report().flatten().expect("there is a head");
+            assert_eq!(report.sent, [(TableId(8), Slot(upto), is_filled)]);
+        }
+    }
+}

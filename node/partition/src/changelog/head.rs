@@ -1,0 +1,198 @@
+//! How the head of a feed changes: when the table has something else to do, and when the partition is split.
+
+use evenkeel_model::catalogue::{Duties, PartitionRow, PlannedSplit};
+use evenkeel_model::changes::{Head, Origin, Sent, StreamShard, Walk};
+use evenkeel_model::{PartitionId, Slot, TableId, Timestamp};
+
+/// Stands in a walk for everything that may be due, in place of an index.
+const DUE: TableId = TableId(0);
+
+/// Where and when an entry is made.
+#[derive(Clone, Copy)]
+pub(crate) struct Made {
+    pub slot: Slot,
+    pub timestamp: Timestamp,
+}
+
+impl Made {
+    /// A shard that begins behind the entry.
+    fn shard(self, partition: PartitionId, parent: Option<PartitionId>) -> StreamShard {
+        let began_ms = self.timestamp.0 / 1_000_000;
+        StreamShard { partition, parent, begins: self.slot, ends: None, began_ms }
+    }
+}
+
+/// The version that switched on the stream, if one is on.
+fn streams_since(duties: &Duties) -> Option<u64> {
+    duties.stream.filter(|stream| stream.is_on).map(|stream| stream.since)
+}
+
+fn end_shards(head: &mut Head, slot: Slot) {
+    head.shards.iter_mut().for_each(|shard| shard.ends = shard.ends.or(Some(slot)));
+}
+
+/// The head behind the entry in which a partition gets other duties; nothing if it has no feed.
+pub(crate) fn renewed(
+    head: Option<Head>,
+    own: &PartitionRow,
+    before: &Duties,
+    duties: &Duties,
+    made: Made,
+) -> Option<Head> {
+    let (old_stream, stream) = (streams_since(before), streams_since(duties));
+    let needs_one = duties.followed().next().is_some() || stream.is_some() || duties.expiry.is_some();
+    let first = || Head { feed: own.id.0, begins: made.slot, ..Head::default() };
+    let mut head = head.or_else(|| needs_one.then(first))?;
+
+    let is_followed = |index: TableId| duties.followed().any(|followed| followed.table == index);
+    head.sent.retain(|sent| is_followed(sent.index));
+    head.walks.retain(|walk| walk.index == DUE || is_followed(walk.index));
+    let from_the_beginning = |index| Walk { index, from: own.lower.clone() };
+    for index in duties.followed().map(|followed| followed.table) {
+        if head.sent.iter().all(|sent| sent.index != index) {
+            head.sent.push(Sent { index, since: made.slot, upto: made.slot, filled: Slot(0) });
+            head.walks.push(from_the_beginning(index));
+        }
+    }
+    if duties.expiry.is_some() && duties.expiry != before.expiry {
+        head.walks.retain(|walk| walk.index != DUE);
+        head.walks.push(from_the_beginning(DUE));
+    }
+    if stream.is_none() {
+        end_shards(&mut head, made.slot);
+    } else if stream != old_stream {
+        // Records of an earlier stream are not shown any more.
+        head.shards = vec![made.shard(own.id, None)];
+    }
+    Some(head)
+}
+
+/// The heads of both halves, behind the last entry of a partition. If it `has_due` rows, they stay in the left half, and the
+/// right one makes its own.
+pub(crate) fn parted(
+    head: Option<Head>,
+    own: &PartitionRow,
+    split: &PlannedSplit,
+    has_due: bool,
+    made: Made,
+) -> [Option<Head>; 2] {
+    let mut right = Head { feed: split.right.0, begins: made.slot, ..Head::default() };
+    if let Some(head) = &head {
+        right.parent = Some(Origin { feed: head.feed, lower: own.lower.clone() });
+        right.sent = head.sent.iter().map(|sent| Sent { upto: Slot(0), ..*sent }).collect();
+        let fills = head.walks.iter().filter(|walk| walk.index != DUE);
+        right.walks = fills
+            .map(|walk| Walk { index: walk.index, from: walk.from.clone().max(split.key.clone()) })
+            .collect();
+    }
+    if has_due {
+        right.walks.push(Walk { index: DUE, from: split.key.clone() });
+    }
+    let has_right = head.is_some() || has_due;
+    let left = head.map(|mut head| {
+        if head.shards.iter().any(|shard| shard.ends.is_none()) {
+            end_shards(&mut head, made.slot);
+            head.shards.push(made.shard(split.left, Some(own.id)));
+            right.shards.push(made.shard(split.right, Some(own.id)));
+        }
+        head
+    });
+    [left, has_right.then_some(right)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::catalogue::duties::{Expiry, GlobalIndex, IndexStatus, Stream, StreamView};
+    use evenkeel_model::index::{IndexKey, Projection};
+
+    fn own() -> PartitionRow {
+        PartitionRow { id: PartitionId(7), lower: vec![10], ..PartitionRow::catalogue(Vec::new()) }
+    }
+
+    fn made(slot: u64) -> Made {
+        Made { slot: Slot(slot), timestamp: Timestamp(slot * 1_000_000) }
+    }
+
+    fn index(table: u64) -> GlobalIndex {
+        GlobalIndex {
+            name: format!("index {table}"),
+            table: TableId(table),
+            status: IndexStatus::Backfilling,
+            made_ms: 0,
+            key: IndexKey { partition: Vec::new(), sort: Vec::new() },
+            projection: Projection::All,
+        }
+    }
+
+    fn duties(indexes: &[u64], stream: Option<u64>, expiry: Option<&str>) -> Duties {
+        let on = |since| Stream { view: StreamView::KeysOnly, since, made_ms: 0, is_on: true };
+        Duties {
+            version: 1,
+            global: indexes.iter().map(|&table| index(table)).collect(),
+            stream: stream.map(on),
+            expiry: expiry.map(|attribute| Expiry { attribute: attribute.to_owned() }),
+            ..Duties::default()
+        }
+    }
+
+    fn walks(head: &Head) -> Vec<(u64, &[u8])> {
+        head.walks.iter().map(|walk| (walk.index.0, &walk.from[..])).collect()
+    }
+
+    /// The partitions of a stream's shards, and where these end.
+    fn shards(head: &Head) -> Vec<(u64, Option<u64>)> {
+        head.shards.iter().map(|shard| (shard.partition.0, shard.ends.map(|slot| slot.0))).collect()
+    }
+
+    #[test]
+    fn a_feed_begins_with_the_first_duty_that_needs_one() {
+        let none = Duties::default();
+        assert_eq!(renewed(None, &own(), &none, &duties(&[], None, None), made(3)), None);
+        let head = renewed(None, &own(), &none, &duties(&[9], Some(5), None), made(3)).unwrap();
+        assert_eq!((head.feed, head.begins, &head.parent), (7, Slot(3), &None));
+        let sent = Sent { index: TableId(9), since: Slot(3), upto: Slot(3), filled: Slot(0) };
+        assert_eq!((&head.sent[..], walks(&head)), (&[sent][..], vec![(9, &[10][..])]));
+        assert_eq!((shards(&head), head.shards[0].began_ms), (vec![(7, None)], 3));
+    }
+
+    #[test]
+    fn what_is_new_goes_through_all_items_and_what_is_gone_is_forgotten() {
+        let first = duties(&[9], Some(5), Some("a"));
+        let head = renewed(None, &own(), &Duties::default(), &first, made(3)).unwrap();
+        assert_eq!(walks(&head), [(9, &[10][..]), (0, &[10][..])]);
+        let mut later = head.clone();
+        later.walks.iter_mut().for_each(|walk| walk.from = vec![12]);
+        assert_eq!(renewed(Some(later.clone()), &own(), &first, &first, made(4)), Some(later.clone()));
+
+        let next = duties(&[8], None, Some("b"));
+        let next_head = renewed(Some(later), &own(), &first, &next, made(5)).unwrap();
+        assert_eq!(next_head.sent.iter().map(|sent| sent.index.0).collect::<Vec<_>>(), [8]);
+        assert_eq!(walks(&next_head), [(8, &[10][..]), (0, &[10][..])]);
+        assert_eq!(shards(&next_head), [(7, Some(5))], "the stream is off");
+
+        let again = duties(&[8], Some(6), Some("b"));
+        let head = renewed(Some(next_head), &own(), &next, &again, made(6)).unwrap();
+        assert_eq!(shards(&head), [(7, None)], "the records of the former stream are gone");
+    }
+
+    #[test]
+    fn the_left_half_goes_on_with_the_feed_and_the_right_one_begins_its_own() {
+        let split = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
+        let first = duties(&[8, 9], Some(5), Some("a"));
+        let mut head = renewed(None, &own(), &Duties::default(), &first, made(3)).unwrap();
+        head.walks[0].from = vec![17];
+        let [left, right] = parted(Some(head.clone()), &own(), &split, true, made(6)).map(Option::unwrap);
+        assert_eq!((left.feed, &left.sent, &left.walks), (7, &head.sent, &head.walks));
+        assert_eq!(shards(&left), [(7, Some(6)), (11, None)]);
+        assert_eq!((right.feed, right.begins), (12, Slot(6)));
+        assert_eq!(right.parent, Some(Origin { feed: 7, lower: vec![10] }));
+        assert!(right.sent.iter().all(|sent| (sent.since, sent.upto) == (Slot(3), Slot(0))));
+        assert_eq!(walks(&right), [(8, &[17][..]), (9, &[15][..]), (0, &[15][..])]);
+        assert_eq!((shards(&right), right.shards[0].parent), (vec![(12, None)], Some(PartitionId(7))));
+
+        assert_eq!(parted(None, &own(), &split, false, made(6)), [None, None]);
+        let [left, right] = parted(None, &own(), &split, true, made(6));
+        assert_eq!((left, walks(&right.unwrap())), (None, vec![(0, &[15][..])]));
+    }
+}

@@ -1,0 +1,153 @@
+//! How far global indexes are behind a partition, by the changes that they lack. Its writers wait for the slowest one, so
+//! that no more is kept for it than a limit.
+
+use evenkeel_model::{Slot, TableId};
+use std::collections::VecDeque;
+
+/// Changes that an index may lack before writes are refused, in bytes.
+const LACKING_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// An index may lack changes for this long before writes are refused, unless these are few.
+const LATE_AFTER_NS: u64 = 300_000_000_000;
+/// The feed is measured in steps of so many bytes. What is less counts as few.
+const STEP_BYTES: u64 = 1024 * 1024;
+/// Steps that are known at the same time. By then writes are refused; only what needs no permission goes on.
+const STEPS_MAX: usize = 4 * (LACKING_BYTES_MAX / STEP_BYTES) as usize;
+
+/// What has been written in this reign, and what indexes have of it.
+#[derive(Default)]
+pub(crate) struct Lag {
+    /// Bytes of all changes.
+    bytes: u64,
+    /// Where the feed had grown by a step, oldest first. Those that all indexes have are forgotten.
+    steps: VecDeque<Step>,
+    /// Bytes of all changes at the last step.
+    stepped_bytes: u64,
+    /// The slot of the last changes.
+    end: Slot,
+    indexes: Vec<Reached>,
+}
+
+/// The end of a step.
+struct Step {
+    slot: Slot,
+    /// Bytes of all changes up to there.
+    bytes: u64,
+    at_ns: u64,
+}
+
+/// What an index has.
+struct Reached {
+    index: TableId,
+    upto: Slot,
+    /// Bytes of all changes up to the last step that it has, or of all if it has everything.
+    bytes: u64,
+    /// What it lacks by the word of whoever sends it.
+    unsent_bytes: u64,
+}
+
+impl Lag {
+    /// From now on these indexes count.
+    pub fn follow(&mut self, indexes: impl Iterator<Item = TableId>) {
+        let (mut known, bytes) = (std::mem::take(&mut self.indexes), self.bytes);
+        let next = indexes.map(|index| match known.iter().position(|known| known.index == index) {
+            Some(at) => known.swap_remove(at),
+            None => Reached { index, upto: Slot(0), bytes, unsent_bytes: 0 },
+        });
+        self.indexes = next.collect();
+    }
+
+    /// An entry has changes of so many bytes.
+    pub fn grow(&mut self, slot: Slot, bytes: u64, now_ns: u64) {
+        if self.indexes.is_empty() {
+            return;
+        }
+        (self.bytes, self.end) = (self.bytes + bytes, slot);
+        if self.bytes - self.stepped_bytes >= STEP_BYTES && self.steps.len() < STEPS_MAX {
+            self.steps.push_back(Step { slot, bytes: self.bytes, at_ns: now_ns });
+            self.stepped_bytes = self.bytes;
+        }
+    }
+
+    /// An index has everything up to a slot.
+    pub fn reach(&mut self, index: TableId, upto: Slot, unsent_bytes: u64) {
+        let Some(reached) = self.indexes.iter_mut().find(|reached| reached.index == index) else { return };
+        (reached.upto, reached.unsent_bytes) = (reached.upto.max(upto), unsent_bytes);
+        if upto >= self.end {
+            // Not all of it may be in steps.
+            reached.bytes = self.bytes;
+        } else if let Some(step) = self.steps.iter().rev().find(|step| step.slot <= upto) {
+            reached.bytes = reached.bytes.max(step.bytes);
+        }
+        let all_have = self.indexes.iter().map(|reached| reached.upto).min().unwrap_or_default();
+        while self.steps.pop_front_if(|step| step.slot <= all_have).is_some() {}
+    }
+
+    /// Up to where an index is known to have everything.
+    pub fn upto(&self, index: TableId) -> Slot {
+        let reached = self.indexes.iter().find(|reached| reached.index == index);
+        reached.map_or(Slot(0), |reached| reached.upto)
+    }
+
+    /// An index that lacks too much, if there is one.
+    pub fn behind(&self, now_ns: impl FnOnce() -> u64) -> Option<TableId> {
+        let oldest = self.steps.front();
+        let late = oldest.filter(|step| now_ns().saturating_sub(step.at_ns) >= LATE_AFTER_NS);
+        let is_behind = |reached: &&Reached| {
+            let lacking_bytes = (self.bytes - reached.bytes).max(reached.unsent_bytes);
+            lacking_bytes >= LACKING_BYTES_MAX || late.is_some_and(|step| reached.upto < step.slot)
+        };
+        self.indexes.iter().find(is_behind).map(|reached| reached.index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INDEXES: [TableId; 2] = [TableId(8), TableId(9)];
+
+    fn behind(lag: &Lag, now_ns: u64) -> Option<TableId> {
+        lag.behind(|| now_ns)
+    }
+
+    #[test]
+    fn writers_wait_for_an_index_that_lacks_much() {
+        let mut lag = Lag::default();
+        lag.grow(Slot(1), LACKING_BYTES_MAX, 0);
+        lag.follow(INDEXES.into_iter());
+        assert_eq!(behind(&lag, 0), None, "that was before");
+        (1..=64).for_each(|slot| lag.grow(Slot(slot), STEP_BYTES, 0));
+        lag.reach(INDEXES[0], Slot(64), 0);
+        assert_eq!(behind(&lag, 0), Some(INDEXES[1]));
+        lag.reach(INDEXES[1], Slot(1), 0);
+        assert_eq!(behind(&lag, 0), None);
+        lag.reach(INDEXES[1], Slot(2), LACKING_BYTES_MAX);
+        assert_eq!(behind(&lag, 0), Some(INDEXES[1]), "whoever sends it knows of more");
+        lag.follow(INDEXES[..1].iter().copied());
+        assert_eq!((behind(&lag, 0), lag.upto(INDEXES[0])), (None, Slot(64)));
+    }
+
+    #[test]
+    fn writers_wait_for_an_index_that_is_late_unless_it_lacks_little() {
+        let mut lag = Lag::default();
+        lag.follow(INDEXES.into_iter());
+        lag.grow(Slot(1), STEP_BYTES - 1, 0);
+        assert_eq!(behind(&lag, 2 * LATE_AFTER_NS), None);
+        lag.grow(Slot(2), 1, LATE_AFTER_NS);
+        assert_eq!(behind(&lag, 2 * LATE_AFTER_NS - 1), None);
+        assert_eq!(behind(&lag, 2 * LATE_AFTER_NS), Some(INDEXES[0]));
+        INDEXES.into_iter().for_each(|index| lag.reach(index, Slot(2), 0));
+        assert_eq!(behind(&lag, 2 * LATE_AFTER_NS), None);
+    }
+
+    #[test]
+    fn what_is_known_of_an_index_that_is_away_has_a_limit() {
+        let mut lag = Lag::default();
+        lag.follow(INDEXES.into_iter());
+        (1..=1000).for_each(|slot| lag.grow(Slot(slot), STEP_BYTES, 0));
+        assert_eq!(lag.steps.len(), STEPS_MAX);
+        INDEXES.into_iter().for_each(|index| lag.reach(index, Slot(1000), 0));
+        assert!(lag.steps.is_empty());
+        assert_eq!(behind(&lag, u64::MAX), None, "they lack nothing any more");
+    }
+}

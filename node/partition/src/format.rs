@@ -1,0 +1,6 @@
+//! Stored formats of a partition's metadata: in log entries, in snapshots and in the record that creates a replica.
+
+pub(crate) mod bytes;
+pub(crate) mod features;
+pub(crate) mod membership;
+pub(crate) mod note;

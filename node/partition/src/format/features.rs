@@ -1,0 +1,200 @@
+//! What a group's log says besides members, outcomes and settings: what its table has partitions do, and whether
+//! transactions have left something there.
+//!
+//! As with settings, all copies take this from the same entries. The last note of each kind counts.
+//!
+//! ```text
+//! table      the row of the partition's table without tags, as a stored item, behind its length u32
+//! standing   how many items wait for the decision of a transaction behind this entry u32; u8 1 if there may be names of
+//!            transactions, or 0; if the entry commits items that waited, when that was decided u64, or 0
+//! state      nothing if there is nothing to say; else version u8, standing without the last part, table as above but for
+//!            its length + 1, or 0
+//! ```
+
+use crate::error::RowFault;
+use crate::format::bytes::{Reader, Writer};
+use crate::format::note::Note;
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::catalogue::duties::Role;
+use evenkeel_model::{ItemView, Timestamp};
+use evenkeel_storage::{Entry, NoteBytes};
+use std::rc::Rc;
+
+const VERSION: u8 = 1;
+
+/// What a member knows of this, as of the last applied entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Kept {
+    /// Its table, if that has anything to do besides keeping items.
+    pub table: Option<Rc<KnownTable>>,
+    pub standing: Standing,
+}
+
+/// What transactions have left in a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Standing {
+    /// How many items wait for a decision.
+    pub prepared: u32,
+    /// Whether there may be names of transactions.
+    pub has_tokens: bool,
+    /// Of an entry that commits items which waited: when that was decided. A restore to a time has all entries of a
+    /// transaction or none, by this and not by their own times. Only notes have it.
+    pub decided: Timestamp,
+}
+
+/// A table's row, as its partitions know it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct KnownTable {
+    pub row: TableRow,
+    /// The row as it is stored.
+    pub stored: Vec<u8>,
+}
+
+/// When that was decided what an entry commits, if it changes what transactions have prepared; 0 if it commits nothing.
+/// `has_kind` is that of the entry, whose note this is.
+pub fn decided_in(has_kind: bool, note: &[u8]) -> Option<Timestamp> {
+    let entry = Entry { note: NoteBytes::from_slice(note), has_kind, lasting: true, ..Entry::default() };
+    match Note::of(&entry) {
+        Ok(Some(Note::Standing(standing))) => Some(standing.decided),
+        _ => None,
+    }
+}
+
+impl KnownTable {
+    pub fn parse(stored: &[u8]) -> Result<KnownTable, RowFault> {
+        let row = TableRow::from_attributes(&ItemView::check(stored)?.to_attributes())?;
+        Ok(KnownTable { row, stored: stored.to_vec() })
+    }
+}
+
+impl Standing {
+    pub fn write(self, to: &mut Writer) {
+        to.u32(self.prepared);
+        to.u8(self.has_tokens.into());
+    }
+
+    pub fn read(from: &mut Reader<'_>) -> Option<Standing> {
+        let (prepared, has_tokens) = (from.u32()?, from.u8()?);
+        let standing = Standing { prepared, has_tokens: has_tokens == 1, decided: Timestamp(0) };
+        (has_tokens <= 1).then_some(standing)
+    }
+
+    fn is_any(self) -> bool {
+        self != Standing::default()
+    }
+}
+
+impl Kept {
+    /// Whether there is nothing to say.
+    pub fn is_none(&self) -> bool {
+        *self == Kept::default()
+    }
+
+    /// Whether a leader has something to see to besides answering.
+    pub fn needs_tending(&self) -> bool {
+        let has_duties = |table: &KnownTable| table.row.duties.role != Role::Index;
+        self.standing.is_any() || self.table.as_deref().is_some_and(has_duties)
+    }
+
+    /// What a half of the partition begins with. Nothing waits for a decision when a partition is split.
+    pub fn for_half(&self) -> Kept {
+        Kept { table: self.table.clone(), standing: Standing { prepared: 0, ..self.standing } }
+    }
+
+    /// Takes in what an entry says; yields whether a leader has got something to see to.
+    pub fn pass(&mut self, note: &Note<'_>) -> bool {
+        let needed_it = self.needs_tending();
+        match note {
+            Note::Table(table) => {
+                let is_newer = |known: &Rc<KnownTable>| known.row.version < table.row.version;
+                if self.table.as_ref().is_none_or(is_newer) {
+                    self.table = Some(table.clone());
+                }
+            }
+            Note::Standing(standing) => self.standing = Standing { decided: Timestamp(0), ..*standing },
+            _ => return false,
+        }
+        !needed_it && self.needs_tending()
+    }
+
+    /// Writes it behind the settings of a state. Programs that do not know it stop reading before.
+    pub fn write(&self, to: &mut Writer) {
+        if !self.is_none() {
+            to.u8(VERSION);
+            self.standing.write(to);
+            to.optional(self.table.as_ref().map(|table| &table.stored[..]));
+        }
+    }
+
+    pub fn read(from: &mut Reader<'_>) -> Option<Kept> {
+        match from.u8() {
+            None => Some(Kept::default()),
+            Some(VERSION) => {
+                let standing = Standing::read(from)?;
+                let table = match from.optional()? {
+                    Some(stored) => Some(Rc::new(KnownTable::parse(stored).ok()?)),
+                    None => None,
+                };
+                Some(Kept { table, standing })
+            }
+            Some(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use evenkeel_model::catalogue::duties::{Duties, Expiry};
+    use evenkeel_model::{KeyAttribute, KeySchema, KeyType, TableId, encode_item};
+
+    /// The row of a table whose items expire.
+    pub fn table(version: u64) -> Rc<KnownTable> {
+        let partition = KeyAttribute { name: "id".into(), key_type: KeyType::S };
+        let duties =
+            Duties { version, expiry: Some(Expiry { attribute: "until".into() }), ..Duties::default() };
+        let row = TableRow {
+            version,
+            duties,
+            ..TableRow::new(TableId(3), "sessions", KeySchema { partition, sort: None })
+        };
+        Rc::new(KnownTable { stored: encode_item(&row.to_attributes()), row })
+    }
+
+    #[test]
+    fn the_newest_row_and_the_last_standing_count() {
+        let mut kept = Kept::default();
+        assert!(kept.is_none() && !kept.needs_tending());
+        assert!(kept.pass(&Note::Table(table(5))), "there is something to see to");
+        assert!(!kept.pass(&Note::Table(table(4))) && !kept.pass(&Note::Mark));
+        assert_eq!(kept.table, Some(table(5)));
+        let standing = Standing { prepared: 2, has_tokens: true, ..Standing::default() };
+        let note = Note::Standing(Standing { decided: Timestamp(9), ..standing });
+        kept.pass(&note);
+        assert_eq!(kept.standing, standing, "when something was decided is said of one entry");
+        assert_eq!(decided_in(true, &note.entry().note), Some(Timestamp(9)));
+        assert_eq!(decided_in(true, &Note::Mark.entry().note), None);
+        assert_eq!(kept.for_half().standing, Standing { prepared: 0, ..standing });
+        kept.pass(&Note::Standing(Standing::default()));
+        assert_eq!(kept, Kept { table: Some(table(5)), standing: Standing::default() });
+    }
+
+    #[test]
+    fn what_is_kept_survives_being_written_down_and_is_read_whole_or_not_at_all() {
+        let standing = Standing { prepared: 7, ..Standing::default() };
+        for kept in [
+            Kept { table: None, standing },
+            Kept { table: Some(table(5)), standing },
+            Kept { table: Some(table(5)), standing: Standing::default() },
+        ] {
+            let mut to = Writer::default();
+            kept.write(&mut to);
+            assert_eq!(Kept::read(&mut Reader::new(&to.bytes)), Some(kept));
+            (1..to.bytes.len())
+                .for_each(|end| assert_eq!(Kept::read(&mut Reader::new(&to.bytes[..end])), None));
+        }
+        let mut to = Writer::default();
+        Kept::default().write(&mut to);
+        assert!(to.bytes.is_empty());
+    }
+}

@@ -1,0 +1,266 @@
+//! What an entry of a group's log says besides what it changes.
+//!
+//! A note has a kind and the version of its form, a byte each, and then its bytes, frozen by tests. Programs up to
+//! commit 5fe4256 wrote notes without these two bytes, and their logs are still read: there a lasting note holds
+//! members, the four bytes `mark` are a mark, and anything else is a token.
+
+use crate::format::bytes::{Reader, Writer};
+use crate::format::features::{KnownTable, Standing};
+use crate::format::membership::Membership;
+use crate::sessions::TokenNote;
+use crate::settings;
+use crate::split::Split;
+use evenkeel_model::Timestamp;
+use evenkeel_model::catalogue::PartitionSettings;
+use evenkeel_storage::Entry;
+use std::rc::Rc;
+use thiserror::Error;
+
+const VERSION: u8 = 1;
+
+const MEMBERS: u8 = 1;
+const TOKEN: u8 = 2;
+const MARK: u8 = 3;
+const SETTINGS: u8 = 4;
+const SPLIT: u8 = 5;
+const TABLE: u8 = 6;
+const STANDING: u8 = 7;
+
+const MARK_WITHOUT_KIND: &[u8] = b"mark";
+
+/// What an entry says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Note<'a> {
+    /// The members from here on, and where they live.
+    Members(Membership),
+    /// The token of a write, and what its answer must contain.
+    Token(TokenNote<'a>),
+    /// A merge must end here.
+    Mark,
+    /// The settings of the table from here on.
+    Settings(PartitionSettings),
+    /// The log ends here, and the partition goes on in its halves.
+    Split(Box<Split>),
+    /// What the table has partitions do from here on.
+    Table(Rc<KnownTable>),
+    /// What transactions have left behind this entry.
+    Standing(Standing),
+}
+
+/// A note that this program cannot read, because a newer one wrote it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("entry metadata of kind {kind}, version {version} requires a newer version of Evenkeel")]
+pub(crate) struct UnknownNote {
+    kind: u8,
+    version: u8,
+}
+
+impl<'a> Note<'a> {
+    /// An entry with this note; the caller fills in its slot, time and changes.
+    pub fn entry(&self) -> Entry {
+        let mut to = Writer::default();
+        match self {
+            Note::Members(members) => {
+                to.raw(&[MEMBERS, VERSION]);
+                members.write(&mut to);
+            }
+            Note::Token(token) => {
+                to.raw(&[TOKEN, VERSION]);
+                token.write(&mut to);
+            }
+            Note::Mark => to.raw(&[MARK, VERSION]),
+            Note::Settings(known) => {
+                to.raw(&[SETTINGS, settings::VERSION]);
+                settings::write(known, &mut to);
+            }
+            Note::Split(split) => {
+                to.raw(&[SPLIT, VERSION]);
+                split.write(&mut to);
+            }
+            Note::Table(table) => {
+                to.raw(&[TABLE, VERSION]);
+                to.counted(&table.stored);
+            }
+            Note::Standing(standing) => {
+                to.raw(&[STANDING, VERSION]);
+                standing.write(&mut to);
+                to.u64(standing.decided.0);
+            }
+        }
+        Entry {
+            note: to.bytes,
+            has_kind: true,
+            lasting: !matches!(self, Note::Token(_) | Note::Mark),
+            ..Entry::default()
+        }
+    }
+
+    /// What an entry says, if it says anything.
+    pub fn of(entry: &'a Entry) -> Result<Option<Note<'a>>, UnknownNote> {
+        let (kind, version, bytes) = match &entry.note[..] {
+            [] => return Ok(None),
+            [kind, version, bytes @ ..] if entry.has_kind => (*kind, *version, bytes),
+            MARK_WITHOUT_KIND if !entry.lasting => (MARK, VERSION, &[][..]),
+            bytes => (if entry.lasting { MEMBERS } else { TOKEN }, VERSION, bytes),
+        };
+        let mut from = Reader::new(bytes);
+        let note = match (kind, version) {
+            (MEMBERS, VERSION) => Membership::read(&mut from).map(Note::Members),
+            (TOKEN, VERSION) => TokenNote::read(&mut from).map(Note::Token),
+            (MARK, VERSION) => Some(Note::Mark),
+            (SETTINGS, settings::VERSION) => settings::read(&mut from).map(Note::Settings),
+            (SPLIT, VERSION) => Split::read(&mut from).map(|split| Note::Split(Box::new(split))),
+            (TABLE, VERSION) => {
+                let table = from.counted().and_then(|stored| KnownTable::parse(stored).ok());
+                table.map(|table| Note::Table(Rc::new(table)))
+            }
+            (STANDING, VERSION) => Standing::read(&mut from).zip(from.u64()).map(|(standing, decided)| {
+                Note::Standing(Standing { decided: Timestamp(decided), ..standing })
+            }),
+            _ => None,
+        };
+        note.filter(|_| from.is_empty()).map(Some).ok_or(UnknownNote { kind, version })
+    }
+
+    /// The members that an entry brings, if it does.
+    pub fn members(entry: &'a Entry) -> Option<Membership> {
+        match Note::of(entry) {
+            Ok(Some(Note::Members(members))) => Some(members),
+            _ => None,
+        }
+    }
+
+    /// The split that an entry makes, if it does.
+    pub fn split(entry: &'a Entry) -> Option<Box<Split>> {
+        match Note::of(entry) {
+            Ok(Some(Note::Split(split))) => Some(split),
+            _ => None,
+        }
+    }
+
+    /// The settings that an entry brings, if it does.
+    pub fn settings(entry: &'a Entry) -> Option<PartitionSettings> {
+        match Note::of(entry) {
+            Ok(Some(Note::Settings(settings))) => Some(settings),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::features::tests::table;
+    use crate::sessions::RequestToken;
+    use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, Throughput};
+    use evenkeel_model::item::Wanted;
+    use evenkeel_model::{Generation, NodeId, PartitionId, Place, Seat, ShardId, encode_item};
+    use evenkeel_paxos::{MemberId, MemberKind};
+    use evenkeel_storage::NoteBytes;
+
+    fn members() -> Membership {
+        let place = Place { node: NodeId(0x11), shard: ShardId(0x21) };
+        Membership::first(&[Seat { member: MemberId(1), kind: MemberKind::Storage, place }])
+    }
+
+    fn token() -> TokenNote<'static> {
+        let token = RequestToken { session: 7, sequence: 0x21, lowest: 0x11 };
+        TokenNote { token, new: Wanted::Item, old: Some(b"old") }
+    }
+
+    fn settings() -> PartitionSettings {
+        let throughput = Some(Throughput { read_units: 0x11, write_units: 0x12 });
+        PartitionSettings { version: 0x21, throughput, ..PartitionSettings::default() }
+    }
+
+    /// The rows of the halves of a partition with these members.
+    fn halves() -> [PartitionRow; 2] {
+        let seats: Vec<Seat> = members().seats().collect();
+        let whole = PartitionRow { id: PartitionId(9), ..PartitionRow::catalogue(seats.clone()) };
+        let split = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
+        whole.halves(&split, Generation(0x31), &seats)
+    }
+
+    fn split() -> Note<'static> {
+        let configuration = members().configuration.last().unwrap();
+        let members = Membership { configuration, ..members() };
+        Note::Split(Box::new(Split { members, halves: halves().map(Into::into) }))
+    }
+
+    const MEMBERS_BYTES: &str = "000000000100000001000000010000000100210011000000";
+    /// The same members, in a second version that reserves the greatest number.
+    const LAST_MEMBERS_BYTES: &str = "02000000ffffffff01000000010000000100210011000000";
+    const TOKEN_BYTES: &str =
+        "070000000000000000000000000000002100000000000000110000000000000001000000040000006f6c64";
+    const SETTINGS_BYTES: &str =
+        "2100000000000000011100000000000000011200000000000000000000000000000000000000000000000000";
+
+    fn bytes(hex: &str) -> Vec<u8> {
+        (0..hex.len() / 2).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect()
+    }
+
+    #[test]
+    fn the_bytes_of_notes_are_frozen() {
+        let standing = Standing { prepared: 5, has_tokens: true, decided: Timestamp(0x0302) };
+        for (note, frozen) in [
+            (Note::Members(members()), format!("0101{MEMBERS_BYTES}")),
+            (Note::Token(token()), format!("0201{TOKEN_BYTES}")),
+            (Note::Mark, "0301".to_owned()),
+            (Note::Settings(settings()), format!("0401{SETTINGS_BYTES}")),
+            (Note::Standing(standing), "070105000000010203000000000000".to_owned()),
+        ] {
+            let entry = note.entry();
+            assert_eq!(entry.note[..], bytes(&frozen), "{note:?}");
+            assert_eq!(Note::of(&entry), Ok(Some(note)));
+        }
+        assert_eq!(Note::of(&Entry::default()), Ok(None));
+    }
+
+    #[test]
+    fn a_split_holds_the_last_members_and_the_stored_rows_of_both_halves() {
+        let entry = split().entry();
+        let rows = halves().map(|row| encode_item(&row.to_attributes()));
+        let counted = |row: &[u8]| [&(row.len() as u32).to_le_bytes()[..], row].concat();
+        let frozen = [bytes("0501"), bytes(LAST_MEMBERS_BYTES), counted(&rows[0]), counted(&rows[1])];
+        assert_eq!(entry.note[..], frozen.concat());
+        assert!(entry.lasting);
+        assert_eq!(Note::of(&entry), Ok(Some(split())));
+        assert_eq!(crate::halves_of(true, &entry.note), Some(halves()));
+        for end in [2, 20, 30, entry.note.len() - 1] {
+            let cut = Entry { note: NoteBytes::from_slice(&entry.note[..end]), ..entry.clone() };
+            assert_eq!(Note::of(&cut), Err(UnknownNote { kind: SPLIT, version: VERSION }), "{end}");
+        }
+    }
+
+    #[test]
+    fn what_a_table_has_partitions_do_is_its_stored_row() {
+        let known = table(7);
+        let entry = Note::Table(known.clone()).entry();
+        let length = (known.stored.len() as u32).to_le_bytes();
+        assert_eq!(entry.note[..], [&[TABLE, VERSION][..], &length, &known.stored].concat());
+        assert!(entry.lasting && Note::Standing(Standing::default()).entry().lasting);
+        assert_eq!(Note::of(&entry), Ok(Some(Note::Table(known))));
+    }
+
+    #[test]
+    fn the_note_of_nearly_every_write_lies_in_its_entry() {
+        let note = Note::Token(TokenNote { old: None, ..token() }).entry().note;
+        assert!(!note.spilled(), "{} bytes", note.len());
+    }
+
+    #[test]
+    fn notes_without_a_kind_are_read() {
+        let without = |note: Vec<u8>, lasting| Entry { note: note.into(), lasting, ..Entry::default() };
+        assert_eq!(Note::members(&without(bytes(MEMBERS_BYTES), true)), Some(members()));
+        assert_eq!(Note::of(&without(bytes(TOKEN_BYTES), false)), Ok(Some(Note::Token(token()))));
+        assert_eq!(Note::of(&without(b"mark".to_vec(), false)), Ok(Some(Note::Mark)));
+    }
+
+    #[test]
+    fn a_note_of_a_newer_program_is_refused_by_name() {
+        for note in [vec![9, 1], vec![3, 2], vec![3, 1, 0], vec![1, 1, 7]] {
+            let entry = Entry { note: note.clone().into(), has_kind: true, ..Entry::default() };
+            assert_eq!(Note::of(&entry), Err(UnknownNote { kind: note[0], version: note[1] }));
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Which groups led from a core may have members that fail, so that nobody has to look at all groups for as long as
+//! some core is away.
+//!
+//! When a core begins to fail, the groups with members there are suspected. Others are as soon as they come to be led
+//! here, or have other members. A group that turns out to have no such member, because it was replaced, is cleared.
+
+use crate::hub::roster::{Ids, common};
+use evenkeel_model::PartitionId;
+use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Unbounded};
+
+/// The groups that are suspected.
+#[derive(Default)]
+pub(crate) struct Suspects {
+    /// The cores that failed when this was last asked.
+    cores: BTreeSet<usize>,
+    groups: Ids,
+    /// The last one that had its turn.
+    turn: PartitionId,
+}
+
+impl Suspects {
+    /// Takes note of which cores fail now; `led_on` yields the groups led here that have a member on a core.
+    pub fn follow(&mut self, cores: BTreeSet<usize>, led_on: impl Fn(usize) -> Vec<PartitionId>) {
+        for &core in cores.difference(&self.cores) {
+            self.groups.extend(led_on(core));
+        }
+        if cores.is_empty() {
+            self.groups.clear();
+        }
+        self.cores = cores;
+    }
+
+    /// A group has come to be led here, or has other members.
+    pub fn add(&mut self, id: PartitionId) {
+        if !self.cores.is_empty() {
+            self.groups.insert(id);
+        }
+    }
+
+    /// A group has no member that fails, or is not led here any more.
+    pub fn clear(&mut self, id: PartitionId) {
+        self.groups.remove(&id);
+    }
+
+    /// Those to look at now, so many at most: first the catalogue and the active ones, then others in turn.
+    pub fn next(&mut self, active: &Ids, most: usize) -> Vec<PartitionId> {
+        let catalogue = Some(PartitionId::CATALOGUE).filter(|id| self.groups.contains(id));
+        let active = common(&self.groups, active).filter(|id| *id != PartitionId::CATALOGUE);
+        let mut next: Vec<PartitionId> = catalogue.into_iter().chain(active).take(most).collect();
+        let behind = self.groups.range((Excluded(self.turn), Unbounded));
+        let others = behind.chain(self.groups.range(..=self.turn)).filter(|id| !next.contains(id));
+        let mut others: Vec<PartitionId> = others.take(most - next.len()).copied().collect();
+        others.last().into_iter().for_each(|last| self.turn = *last);
+        others.sort_unstable();
+        next.append(&mut others);
+        next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(ids: impl IntoIterator<Item = u64>) -> Ids {
+        ids.into_iter().map(PartitionId).collect()
+    }
+
+    /// Even groups have a member on core 0, and those from 5 on have one on core 1.
+    fn led_on(core: usize) -> Vec<PartitionId> {
+        (0..10).filter(|id| if core == 0 { id % 2 == 0 } else { *id >= 5 }).map(PartitionId).collect()
+    }
+
+    fn next(suspects: &mut Suspects, active: &[u64], most: usize) -> Vec<u64> {
+        suspects.next(&ids(active.iter().copied()), most).iter().map(|id| id.0).collect()
+    }
+
+    #[test]
+    fn a_group_is_suspected_from_when_a_core_fails_or_it_changes_until_it_is_cleared() {
+        let mut suspects = Suspects::default();
+        suspects.add(PartitionId(3));
+        assert!(next(&mut suspects, &[], 99).is_empty(), "no core fails");
+        suspects.follow(BTreeSet::from([0]), led_on);
+        assert_eq!(next(&mut suspects, &[], 99), [0, 2, 4, 6, 8]);
+        (0..9).for_each(|id| suspects.clear(PartitionId(id)));
+        suspects.follow(BTreeSet::from([0]), led_on);
+        suspects.add(PartitionId(3));
+        assert_eq!(next(&mut suspects, &[], 99), [3], "the others were looked at before");
+        suspects.follow(BTreeSet::from([0, 1]), led_on);
+        assert_eq!(next(&mut suspects, &[], 99), [3, 5, 6, 7, 8, 9]);
+        suspects.follow(BTreeSet::new(), led_on);
+        assert!(next(&mut suspects, &[], 99).is_empty());
+    }
+
+    #[test]
+    fn of_too_many_the_urgent_ones_come_first_and_the_others_in_turn() {
+        let mut suspects = Suspects::default();
+        suspects.follow(BTreeSet::from([0, 1]), led_on);
+        let rounds = [(); 3].map(|()| next(&mut suspects, &[1, 8], 4));
+        assert_eq!(rounds, [[0, 8, 2, 4], [0, 8, 5, 6], [0, 8, 7, 9]]);
+        assert_eq!(next(&mut suspects, &[1, 8], 99), [0, 8, 2, 4, 5, 6, 7, 9], "all of them are in order");
+    }
+}

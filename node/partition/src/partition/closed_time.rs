@@ -1,0 +1,109 @@
+//! What an archive needs of a partition: an end to a moment, and the content with its place in the log.
+//!
+//! Times rise from entry to entry, whoever leads. So once an entry with a later time is chosen, a moment is over: no entry
+//! behind that one can belong to it, however slow the clock of the next leader is. A partition that nobody writes to gets
+//! such an entry when somebody asks for the end of a moment.
+
+use super::{Image, Partition, Proposal};
+use crate::error::WriteError;
+use crate::mistakes;
+use crate::transactions::prepared_row::row_key;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{Slot, StoredHeader, Timestamp};
+use evenkeel_storage::{Pinned, Position, Refused, TooManyFrozen};
+use std::time::Duration;
+
+/// How far the wall clock here may be behind a time that is to be closed. All later entries have later times.
+const AHEAD_NS_MAX: u64 = 2_000_000_000;
+/// Polling interval while a closed time waits for transactions.
+const TRANSACTION_POLL: Duration = Duration::from_millis(20);
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// After this no entry of the log can have the time, or an earlier one, and every transaction prepared by then has
+    /// ended: a restore needs its outcome. Yields the last chosen entry by then.
+    ///
+    /// # Errors
+    /// This member does not lead, its log does not take the entry, or the time is yet to come. See [`WriteError`].
+    pub async fn close_time(&self, time: Timestamp) -> Result<Position, WriteError> {
+        self.lead().await?;
+        self.check_open()?;
+        let is_over = self.group.borrow().sessions.last_timestamp() > time;
+        if !is_over && !self.errs(mistakes::SECOND_LEFT_OPEN) {
+            if time.0 > self.hub.runtime.wall_ns().saturating_add(AHEAD_NS_MAX) {
+                return Err(Refused::Busy.into());
+            }
+            self.observe(time);
+            // Consensus may make an entry that says nothing anew, without its time.
+            let proposal = self.write_settings(self.newest_settings())?;
+            self.chosen(proposal).await?;
+        }
+        let reign = self.reign.number();
+        while self.oldest_prepared().await?.is_some_and(|prepared| prepared <= time) {
+            self.hub.runtime.sleep(TRANSACTION_POLL).await;
+            self.check_open()?;
+        }
+        self.drain_proposals(reign).await
+    }
+
+    /// Closes a time without writing an entry. Returns a chosen slot and a time, at most `time`, such that the log up to the
+    /// slot has every entry up to that time and the outcome of every transaction prepared by then.
+    ///
+    /// Only this replica remembers it, so `time` must be in the past on the clock of the next leader too.
+    ///
+    /// # Errors
+    /// This replica does not hold the lease, or cannot read its prepared rows.
+    pub async fn watermark(&self, time: Timestamp) -> Result<(Slot, Timestamp), WriteError> {
+        self.check_open()?;
+        let reign = self.readable().await.map_err(WriteError::from_read)?;
+        self.observe(time);
+        let open = self.oldest_prepared().await?;
+        let time = open.map_or(time, |prepared| time.min(Timestamp(prepared.0.saturating_sub(1))));
+        Ok((self.drain_proposals(reign).await?.slot, time))
+    }
+
+    /// When the oldest transaction was prepared whose outcome is not proposed yet.
+    async fn oldest_prepared(&self) -> Result<Option<Timestamp>, WriteError> {
+        self.know_locks().await.map_err(WriteError::from_read)?;
+        let mut times = Vec::new();
+        for (transaction, _) in self.open_transactions() {
+            // A commit in several entries may delete the first rows meanwhile.
+            for (ordinal, _) in self.locks.items_of(transaction) {
+                let key = Image::from(row_key(&self.margin, transaction, ordinal));
+                if let Some(row) = self.newest(&key).await.map_err(WriteError::from_read)?.image {
+                    times.push(StoredHeader::read(&row)?.timestamp);
+                    break;
+                }
+            }
+        }
+        Ok(times.into_iter().min())
+    }
+
+    /// Waits until everything proposed in this leader term is chosen. Returns the last applied entry.
+    async fn drain_proposals(&self, reign: u64) -> Result<Position, WriteError> {
+        if self.reign() != Some(reign) {
+            return Err(if self.is_split() {
+                WriteError::NotOwned(self.row.id)
+            } else {
+                self.redirect().into()
+            });
+        }
+        let slot = self.group.borrow().replica.end().slot;
+        self.chosen(Proposal { slot, reign }).await?;
+        let id = self.row.id;
+        // If it was split meanwhile, its halves answer for it.
+        let is_here = self.engine.generation(id) == Some(self.row.generation);
+        if is_here { Ok(self.engine.applied(id)) } else { Err(WriteError::NotOwned(id)) }
+    }
+
+    /// The present content, pinned, with its place in the log and a time that no entry up to there exceeds.
+    ///
+    /// # Errors
+    /// See [`TooManyFrozen`]. If this member has no content to show, the limit is 0.
+    pub fn content(&self) -> Result<(Pinned<D, R>, Position, Timestamp), TooManyFrozen> {
+        let id = self.row.id;
+        if !self.shows_content() || self.engine.generation(id) != Some(self.row.generation) {
+            return Err(TooManyFrozen { max: 0 });
+        }
+        Ok((self.engine.pin(id)?, self.engine.applied(id), self.last_timestamp()))
+    }
+}

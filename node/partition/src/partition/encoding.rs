@@ -1,0 +1,41 @@
+//! The items that changes leave, encoded and checked.
+
+use super::entry_size::check_row_bytes;
+use super::{Change, Image};
+use crate::error::WriteError;
+use evenkeel_model::item::is_aside;
+use evenkeel_model::{ItemError, ItemView, StoredHeader, encode_item};
+use std::borrow::Cow;
+
+/// An encoded item with its checked size.
+type Made<'a> = (Cow<'a, [u8]>, StoredHeader);
+
+/// The header of an item that somebody else has encoded, with its size as measured here.
+pub(crate) fn checked(item: &[u8]) -> Result<StoredHeader, ItemError> {
+    if is_aside(item) {
+        return Err(ItemError::Malformed("the item is flagged as a system row".to_owned()));
+    }
+    Ok(ItemView::check(item)?.header())
+}
+
+/// The item that a change leaves; nothing if there is none then.
+pub(crate) fn made_of<'a>(change: Change<'a>, old: Option<&Image>) -> Result<Option<Made<'a>>, WriteError> {
+    match change {
+        Change::Delete => Ok(None),
+        Change::Put(item) => {
+            let header = checked(item)?;
+            check_row_bytes(item.len())?;
+            Ok(Some((Cow::Borrowed(item), header)))
+        }
+        Change::Update { program, key_item } => {
+            let view = old.map(|image| ItemView::parse(image)).transpose()?;
+            let Some(attributes) = program.apply(view.as_ref(), &ItemView::check(key_item)?)? else {
+                return Ok(None);
+            };
+            let made = encode_item(&attributes);
+            check_row_bytes(made.len())?;
+            let header = ItemView::parse(&made)?.header();
+            Ok(Some((Cow::Owned(made), header)))
+        }
+    }
+}

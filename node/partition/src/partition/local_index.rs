@@ -1,0 +1,92 @@
+//! Local indexes: their rows stand beside the items of a collection, in the order of another attribute.
+
+use super::{Page, Partition, RangeRequest};
+use crate::changelog::derived_rows::row_key;
+use crate::error::ReadError;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::ItemView;
+use evenkeel_model::aside::collection_of;
+use evenkeel_model::index::item_of_local;
+use evenkeel_model::item::stored_item_bytes;
+use evenkeel_model::key::successor;
+use evenkeel_storage::limits::PAGE_MEMORY_BYTES_MAX;
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// A page of a range of a local index, whose bounds are keys of that index. If it is `whole`, each row is answered with
+    /// its item of the table, and these items count for the size of the page, too. It is `strong`ly consistent, or from what
+    /// is applied here.
+    ///
+    /// # Errors
+    /// See [`ReadError`]. [`ReadError::NotCaughtUp`]: this member does not know the index yet.
+    pub async fn range_of_index(
+        &self,
+        index: u8,
+        whole: bool,
+        asked: RangeRequest<'_>,
+        strong: bool,
+    ) -> Result<Page, ReadError> {
+        self.count_request();
+        let reign = match strong {
+            true => Some(self.readable().await?),
+            false => self.has_content().map(|()| None)?,
+        };
+        let page = match whole {
+            true => self.whole_items(index, asked).await?,
+            false => self.page(asked, index).await?,
+        };
+        if let Some(reign) = reign {
+            self.still_readable(reign).await?;
+        }
+        Ok(page)
+    }
+
+    async fn whole_items(&self, id: u8, asked: RangeRequest<'_>) -> Result<Page, ReadError> {
+        let table = self.group.borrow().kept.table.clone().ok_or(ReadError::NotCaughtUp)?;
+        let index = table.row.duties.local.iter().find(|index| index.id == id);
+        let index = index.ok_or(ReadError::NotCaughtUp)?;
+        // The filter is for the items.
+        let mut page = self.page(RangeRequest { filter: None, ..asked.clone() }, id).await?;
+        let (rows, end) = (std::mem::take(&mut page.items), page.last.take());
+        (page.scanned, page.scanned_bytes) = (0, 0);
+        let mut memory_bytes = 0;
+        for (key, row) in rows {
+            if page.scanned_bytes >= asked.bytes_max as u64 || memory_bytes >= PAGE_MEMORY_BYTES_MAX {
+                page.more = true;
+                return Ok(page);
+            }
+            page.scanned += 1;
+            page.scanned_bytes += stored_item_bytes(&row);
+            page.last = Some(key.clone());
+            let Some(item_key) = item_of_local(&key) else { continue };
+            let Some(image) = self.read(&item_key).await? else { continue };
+            let item = ItemView::parse(&image)?;
+            // It may have moved in the index since its row was read.
+            if row_key(index, &item, &item_key).as_deref() != Some(&key[..]) {
+                continue;
+            }
+            page.scanned_bytes += stored_item_bytes(&image);
+            if asked.filter.is_none_or(|filter| filter.holds(Some(&item))) {
+                memory_bytes += key.len() + image.len();
+                page.items.push((key, image));
+            }
+        }
+        page.last = end;
+        Ok(page)
+    }
+
+    /// How many bytes of data there are with the partition key of this key, those of local indexes included. What was
+    /// written since the last merge is left out.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn weigh(&self, key: &[u8]) -> Result<u64, ReadError> {
+        if !self.row.owns(key) {
+            return Err(ReadError::NotOwned(self.row.id));
+        }
+        self.has_content()?;
+        let collection = collection_of(key).and_then(|lower| Some((lower, successor(lower)?)));
+        let Some((lower, upper)) = collection else { return Ok(0) };
+        let weighed = self.engine.weigh(self.row.id, lower, &upper).await;
+        weighed.map_err(|error| self.cannot_read(error))
+    }
+}

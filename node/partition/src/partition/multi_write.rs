@@ -1,0 +1,98 @@
+//! Several items and rows beside them in one entry. Their latches are held, and the caller has looked at their locks.
+
+use super::encoding::checked;
+use super::write::{Proposal, stamped};
+use super::{Image, Partition};
+use crate::changelog::derived_rows::{Consequences, put_aside};
+use crate::error::WriteError;
+use crate::format::features::Standing;
+use crate::format::note::Note;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::aside::Aside;
+use evenkeel_model::changes::{Cause, Head};
+use evenkeel_model::{ItemError, Timestamp};
+use evenkeel_storage::{Entry, Operation, Operations};
+use std::rc::Rc;
+
+/// An item that takes the place of another one.
+pub(crate) struct Write {
+    pub key: Rc<[u8]>,
+    /// The newest image before.
+    pub before: Option<Image>,
+    /// As `model::encode_item` made it; nothing to delete what is there.
+    pub item: Option<Vec<u8>>,
+    pub cause: Cause,
+}
+
+/// Rows that the same entry changes, and what it says.
+#[derive(Default)]
+pub(crate) struct Beside {
+    /// Keys with their images, to be stamped. The head of the feed may be among them if its latch is held.
+    pub put: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Keys of rows that go.
+    pub delete: Vec<Vec<u8>>,
+    /// Images of changes, which get the next turns of the feed.
+    pub changes: Vec<Vec<u8>>,
+    /// What transactions have left behind the entry, if that is different.
+    pub standing: Option<Standing>,
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Proposes all of it with what follows from it, as [`Partition::write`] does for one item. Whether the items can stand
+    /// in indexes was checked before; where they cannot, they are left out.
+    ///
+    /// # Errors
+    /// See [`WriteError`]; nothing was done.
+    pub(crate) fn propose_many(
+        &self,
+        writes: &[Write],
+        beside: Beside,
+        reign: u64,
+    ) -> Result<Proposal, WriteError> {
+        self.check_open()?;
+        if self.reign() != Some(reign) {
+            return Err(self.redirect().into());
+        }
+        let Beside { put, delete, changes, standing } = beside;
+        let headers = writes.iter().map(|write| write.item.as_deref().map(checked).transpose());
+        let headers = headers.collect::<Result<Vec<_>, ItemError>>()?;
+        let mut more = Consequences::default();
+        if let Some(task) = self.work.newest() {
+            for Write { key, before, item, cause } in writes {
+                more.join(self.follow(&task, key, before.as_ref(), item.as_deref(), *cause, true)?);
+            }
+        }
+        more.add_changes(changes);
+        let change_bytes = more.change_bytes();
+        let head_key = self.margin.key(Aside::Head, &[]);
+        let head = put.iter().find(|(key, _)| *key == head_key);
+        let head = head.map(|(_, image)| Head::decode(image).expect("it was made here"));
+        let mut made = Timestamp::default();
+        let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
+            made = timestamp;
+            let item = |(Write { key, item, .. }, header): (&Write, _)| match item.as_deref().zip(header) {
+                Some((item, header)) => {
+                    Operation::Put { key: key.clone(), image: stamped(item, header, slot, timestamp) }
+                }
+                None => Operation::Delete { key: key.clone() },
+            };
+            let mut operations: Operations = writes.iter().zip(headers).map(item).collect();
+            more.add_to(&self.margin, slot, timestamp, &mut operations);
+            operations.extend(put.into_iter().map(|(key, image)| put_aside(key, &image, slot, timestamp)));
+            operations.extend(delete.into_iter().map(|key| Operation::Delete { key: Rc::from(key) }));
+            let said = standing.map_or_else(Entry::default, |standing| Note::Standing(standing).entry());
+            Entry { slot, timestamp, operations, ..said }
+        });
+        let slot = proposed.map_err(|refused| self.not_written(refused))?;
+        if change_bytes > 0 {
+            self.work.note_changes(slot, change_bytes, self.hub.runtime.now_ns());
+        }
+        if head.is_some() {
+            self.work.set_head(head);
+        }
+        if writes.iter().any(|write| write.item.is_none()) {
+            self.locks.note_delete(slot, made);
+        }
+        Ok(Proposal { slot, reign })
+    }
+}

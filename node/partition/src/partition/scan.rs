@@ -1,0 +1,227 @@
+//! Pages of a range. Rows that a reader does not want are left out: those of other indexes, and what the partition keeps
+//! beside its items.
+//!
+//! The margin is never read, however much is kept there. Behind a row of another index, reading goes on where that index
+//! ends.
+
+use super::{Image, Page, Partition, RangeRequest};
+use crate::error::ReadError;
+use evenkeel_expression::ConditionView;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::aside::collection_of;
+use evenkeel_model::item::{is_aside, stored_item_bytes};
+use evenkeel_model::key::{INDEX_TABLE, successor};
+use evenkeel_model::limits::LOCAL_INDEXES_MAX;
+use evenkeel_model::{ItemError, ItemView};
+use evenkeel_storage as storage;
+use evenkeel_storage::limits::PAGE_MEMORY_BYTES_MAX;
+use std::cmp::Ordering;
+use std::rc::Rc;
+
+/// Once what was left out has taken so much memory, a page ends with what it has, and its reader goes on from there.
+const LEFT_OUT_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// A key and a stored image.
+type Row = (Rc<[u8]>, Image);
+
+/// A part of a range.
+struct Stretch {
+    lower: Vec<u8>,
+    upper: Option<Vec<u8>>,
+}
+
+/// What was read for a page and is not in it.
+#[derive(Clone, Copy, Default)]
+struct LeftOut {
+    rows: usize,
+    item_bytes: u64,
+    memory_bytes: usize,
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// A page of the applied rows of an index, or of the items if that is [`INDEX_TABLE`].
+    pub(crate) async fn page(&self, request: RangeRequest<'_>, index: u8) -> Result<Page, ReadError> {
+        let mut page = Page {
+            applied: self.applied(),
+            items: Vec::new(),
+            more: false,
+            scanned: 0,
+            scanned_bytes: 0,
+            last: None,
+        };
+        let mut left_out = LeftOut::default();
+        for mut stretch in self.stretches(&request).into_iter().flatten() {
+            while !stretch.is_empty() {
+                if page.scanned > 0 && page.is_full(&request) {
+                    page.more = true;
+                    return Ok(page);
+                }
+                let query = stretch.query(&request, &page, left_out);
+                let read = self.engine.range(self.row.id, query).await;
+                let storage::Page { mut items, more } = read.map_err(|error| self.cannot_read(error))?;
+                let end = items.last().map(|(key, _)| key.clone());
+                let others = leave_out(&mut items, index);
+                let is_cut = left_out.rows > 0 && page.cut(&mut items, &request);
+                page.take(items, request.filter)?;
+                if is_cut || more && others.rows == 0 {
+                    page.more = true;
+                    return Ok(page);
+                }
+                let Some(end) = end.filter(|_| more) else { break };
+                left_out.add(others);
+                if left_out.memory_bytes > LEFT_OUT_BYTES_MAX {
+                    (page.more, page.last) = (true, Some(end));
+                    return Ok(page);
+                }
+                stretch.go_on(&end, index, request.reverse);
+            }
+        }
+        Ok(page)
+    }
+
+    /// The parts of a range that are read, in this order: what lies here, and not in the margin.
+    fn stretches(&self, request: &RangeRequest<'_>) -> [Option<Stretch>; 2] {
+        let lower = request.lower.max(&self.row.lower).to_vec();
+        let upper = match (request.upper, self.row.upper.as_deref()) {
+            (Some(asked), Some(own)) => Some(asked.min(own).to_vec()),
+            (asked, own) => asked.or(own).map(<[u8]>::to_vec),
+        };
+        if !self.work.is_any() && self.group.borrow().kept.is_none() {
+            return [Some(Stretch { lower, upper }), None];
+        }
+        let (begin, end) = (self.margin.begin(), self.margin.end());
+        let before = upper.as_deref().map_or(begin, |upper| upper.min(begin)).to_vec();
+        let before = Stretch { lower: lower.clone(), upper: Some(before) };
+        let behind = Stretch { lower: lower.max(end.to_vec()), upper };
+        if request.reverse { [Some(behind), Some(before)] } else { [Some(before), Some(behind)] }
+    }
+}
+
+impl Stretch {
+    fn is_empty(&self) -> bool {
+        self.upper.as_ref().is_some_and(|upper| *upper <= self.lower)
+    }
+
+    /// Asks for what a page has room for. As many rows as were left out so far may be left out again.
+    fn query(&self, request: &RangeRequest<'_>, page: &Page, left_out: LeftOut) -> storage::RangeQuery {
+        let bytes_max = (request.bytes_max as u64).saturating_sub(page.scanned_bytes);
+        storage::RangeQuery {
+            lower: self.lower.clone(),
+            upper: self.upper.clone(),
+            reverse: request.reverse,
+            items_max: request.items_max.saturating_sub(page.scanned).saturating_add(left_out.rows),
+            bytes_max: bytes_max.saturating_add(left_out.item_bytes) as usize,
+        }
+    }
+
+    /// Goes on behind a row for a reader of this index.
+    fn go_on(&mut self, row: &[u8], index: u8, reverse: bool) {
+        let next = next_of(row, index, reverse);
+        match reverse {
+            false => self.lower = next.unwrap_or_else(|| [row, &[0]].concat()),
+            true => self.upper = Some(next.unwrap_or_else(|| row.to_vec())),
+        }
+    }
+}
+
+impl LeftOut {
+    fn add(&mut self, more: LeftOut) {
+        self.rows += more.rows;
+        self.item_bytes += more.item_bytes;
+        self.memory_bytes += more.memory_bytes;
+    }
+}
+
+impl Page {
+    fn memory_bytes(&self) -> usize {
+        self.items.iter().map(|(key, image)| key.len() + image.len()).sum()
+    }
+
+    fn is_full(&self, request: &RangeRequest<'_>) -> bool {
+        self.scanned >= request.items_max
+            || self.scanned_bytes >= request.bytes_max as u64
+            || self.memory_bytes() >= PAGE_MEMORY_BYTES_MAX
+    }
+
+    /// Leaves as many rows as there is room for; returns whether there were more.
+    fn cut(&self, rows: &mut Vec<Row>, request: &RangeRequest<'_>) -> bool {
+        let (mut count, mut item_bytes, mut bytes) = (self.scanned, self.scanned_bytes, self.memory_bytes());
+        let has_room = |(key, image): &&Row| {
+            let has_room = count < request.items_max
+                && item_bytes < request.bytes_max as u64
+                && bytes < PAGE_MEMORY_BYTES_MAX;
+            count += 1;
+            item_bytes += stored_item_bytes(image);
+            bytes += key.len() + image.len();
+            has_room
+        };
+        let taken = rows.iter().take_while(has_room).count();
+        let is_cut = taken < rows.len();
+        rows.truncate(taken);
+        is_cut
+    }
+
+    /// Takes in rows that were examined, and keeps those that the filter wants.
+    fn take(&mut self, mut rows: Vec<Row>, filter: Option<ConditionView<'_>>) -> Result<(), ItemError> {
+        self.scanned += rows.len();
+        self.scanned_bytes += rows.iter().map(|(_, image)| stored_item_bytes(image)).sum::<u64>();
+        if let Some((key, _)) = rows.last() {
+            self.last = Some(key.clone());
+        }
+        if let Some(filter) = filter {
+            let mut malformed = None;
+            rows.retain(|(_, image)| match ItemView::parse(image) {
+                Ok(item) => filter.holds(Some(&item)),
+                Err(error) => {
+                    malformed.get_or_insert(error);
+                    false
+                }
+            });
+            if let Some(error) = malformed {
+                return Err(error);
+            }
+        }
+        match self.items.is_empty() {
+            true => self.items = rows,
+            false => self.items.extend(rows),
+        }
+        Ok(())
+    }
+}
+
+/// The index in whose rows a key stands.
+fn index_of(key: &[u8]) -> Option<u8> {
+    key.get(collection_of(key)?.len()).copied()
+}
+
+/// Removes the rows that a reader of this index does not want.
+fn leave_out(rows: &mut Vec<Row>, index: u8) -> LeftOut {
+    let mut left_out = LeftOut::default();
+    rows.retain(|(key, image)| {
+        let is_wanted = match index {
+            INDEX_TABLE => !is_aside(image),
+            index => is_aside(image) && index_of(key) == Some(index),
+        };
+        if !is_wanted {
+            let (item_bytes, memory_bytes) = (stored_item_bytes(image), key.len() + image.len());
+            left_out.add(LeftOut { rows: 1, item_bytes, memory_bytes });
+        }
+        is_wanted
+    });
+    left_out
+}
+
+/// Where the next rows of an index may be, behind a row of another one in the same collection. Nothing if it is not one.
+fn next_of(row: &[u8], index: u8, reverse: bool) -> Option<Vec<u8>> {
+    let (collection, found) = (collection_of(row)?, index_of(row)?);
+    if usize::from(found) > LOCAL_INDEXES_MAX {
+        return None;
+    }
+    match (found.cmp(&index), reverse) {
+        (Ordering::Equal, _) => None,
+        (Ordering::Less, false) => Some([collection, &[index]].concat()),
+        (Ordering::Less, true) => Some(collection.to_vec()),
+        (Ordering::Greater, false) => successor(collection),
+        (Ordering::Greater, true) => Some([collection, &[index + 1]].concat()),
+    }
+}

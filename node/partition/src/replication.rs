@@ -1,0 +1,634 @@
+//! One member of a partition's group at work: it tells consensus what happens, and does what consensus asks.
+//!
+//! Nothing here awaits. Records go to the engine in the order in which consensus asks for them, messages that depend on
+//! a write wait until it is durable, and chosen entries are applied at once. Traffic with other members is in
+//! `replication/messages.rs`.
+
+pub(crate) mod addresses;
+pub(crate) mod backlog;
+pub(crate) mod catch_up;
+pub(crate) mod commit_notices;
+pub(crate) mod journal;
+pub(crate) mod log_reader;
+pub(crate) mod log_reset;
+pub(crate) mod membership;
+pub(crate) mod messages;
+pub(crate) mod parking;
+pub(crate) mod progress;
+pub(crate) mod reconfiguration;
+pub(crate) mod retention;
+pub(crate) mod status;
+pub(crate) mod takeover;
+
+pub(crate) use addresses::{Places, Surroundings};
+pub(crate) use catch_up::Backlogs;
+pub(crate) use commit_notices::Notices;
+pub(crate) use log_reader::Turns;
+pub(crate) use messages::payload_bytes;
+pub(crate) use retention::Retained;
+
+use crate::format::features::Kept;
+use crate::format::membership::Membership;
+use crate::format::note::Note;
+use crate::hub::elections::Seeker;
+use crate::message::SnapshotEnd;
+use crate::mistakes;
+use crate::partition::Partition;
+use crate::replication::journal::Writes;
+use crate::scrub::marks::Marks;
+use crate::sessions::{RequestToken, Sessions};
+use crate::settings;
+use crate::split::Split;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::Slot;
+use evenkeel_model::catalogue::PartitionSettings;
+use evenkeel_paxos::{
+    Action, Anchor, EntryKind, Facts, Input, MemberId, Message, Output, Record, Replica, Standing, Time,
+    Token, Vote,
+};
+use evenkeel_storage::{Durable, Entry, Operation, Position, Refused, WalFailed};
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, VecDeque};
+use std::ops::ControlFlow;
+use std::rc::{Rc, Weak};
+
+/// How many support messages repeat what a leader has chosen, because some may be lost.
+const ANNOUNCEMENTS: u8 = 3;
+
+/// The state of one member.
+pub(crate) struct Group {
+    pub replica: Replica,
+    out: Output,
+    /// Loads that consensus asked for, to be answered once the present step is done.
+    loads: VecDeque<(MemberId, Slot, Slot)>,
+    /// The payloads of entries that a step may ask to be written, from this slot on.
+    incoming: Vec<Option<Entry>>,
+    incoming_from: Slot,
+    /// Memory for what consensus is told of entries that arrive.
+    votes: Vec<Vote>,
+    reading: log_reader::Reading,
+    /// Messages that wait for space in the engine. Their retry task owns them.
+    parked: Weak<RefCell<VecDeque<parking::Append>>>,
+    /// Something has been proposed and not sent.
+    is_unsent: bool,
+    /// Messages that wait for a write.
+    held: VecDeque<(Token, MemberId, Message, Vec<Vote>)>,
+    durable: Token,
+    pub places: Places,
+    pub sessions: Sessions,
+    pub settings: PartitionSettings,
+    pub kept: Kept,
+    pub marks: Marks,
+    /// The last entry of the log, once it is applied: the partition goes on in its halves.
+    pub split: Option<Box<Split>>,
+    retained: Retained,
+    /// Writes with a token that are not applied yet.
+    pub pending_tokens: HashMap<(u128, u64), Slot>,
+    /// Content is being put in its place: consensus is told nothing until that is durable.
+    paused: bool,
+    /// What has become durable meanwhile.
+    deferred: Option<Token>,
+    /// The end of the snapshot that consensus is being told of.
+    installed: Option<SnapshotEnd>,
+    /// The last wake-up asked of the hub.
+    alarm: Option<Time>,
+    announcements: u8,
+    /// What was chosen when the hub was last asked to remind this leader of its followers.
+    notice: Option<Slot>,
+}
+
+impl Group {
+    pub fn new(
+        replica: Replica,
+        places: Places,
+        sessions: Sessions,
+        settings: PartitionSettings,
+        kept: Kept,
+        marks: Marks,
+        retained: Retained,
+    ) -> Group {
+        Group {
+            replica,
+            out: Output::default(),
+            loads: VecDeque::new(),
+            incoming: Vec::new(),
+            incoming_from: Slot(0),
+            votes: Vec::new(),
+            reading: log_reader::Reading::default(),
+            parked: Weak::new(),
+            is_unsent: false,
+            held: VecDeque::new(),
+            durable: Token(0),
+            places,
+            sessions,
+            settings,
+            kept,
+            marks,
+            split: None,
+            retained,
+            pending_tokens: HashMap::new(),
+            paused: false,
+            deferred: None,
+            installed: None,
+            alarm: None,
+            announcements: 0,
+            notice: None,
+        }
+    }
+
+    /// The present member that lives on a core.
+    pub fn member_on(&self, core: usize) -> Option<MemberId> {
+        let ids = self.replica.configuration().ids();
+        ids.iter().copied().find(|&id| self.places.core(id) == Some(core))
+    }
+
+    /// Gives back memory that is not needed while nothing happens.
+    fn rest(&mut self) {
+        self.replica.rest();
+        self.out = Output::default();
+        (self.loads, self.incoming, self.votes) = (VecDeque::new(), Vec::new(), Vec::new());
+        self.held.shrink_to_fit();
+        self.pending_tokens.shrink_to_fit();
+    }
+
+    /// Whether this member takes nothing in; others repeat what they said.
+    pub fn is_paused(&self) -> bool {
+        self.paused
+    }
+
+    /// From now on consensus is told nothing.
+    pub fn pause(&mut self) {
+        self.paused = true;
+    }
+
+    /// Ends the pause; yields what has become durable meanwhile.
+    pub fn resume(&mut self) -> Option<Token> {
+        self.paused = false;
+        self.deferred.take()
+    }
+
+    /// Keeps the end of the snapshot that consensus is about to be told of.
+    pub fn set_installed(&mut self, end: SnapshotEnd) {
+        self.installed = Some(end);
+    }
+
+    pub fn leads(&self) -> bool {
+        self.replica.standing() == Standing::Leader
+    }
+
+    /// Members, outcomes, settings and what else is kept, as of the last applied entry, in the form written down with a
+    /// snapshot. Log replicas know no outcomes; besides, only an injected mistake leaves them out.
+    pub fn state(&self, with_outcomes: bool) -> Rc<[u8]> {
+        if self.is_log_replica() {
+            return state_of(self.retained.members(), &Sessions::default(), &self.settings, &self.kept);
+        }
+        let membership = self.places.membership(self.replica.configuration());
+        match with_outcomes {
+            true => state_of(&membership, &self.sessions, &self.settings, &self.kept),
+            false => state_of(&membership, &Sessions::default(), &self.settings, &self.kept),
+        }
+    }
+
+    /// The payload of an entry that consensus asks to be written.
+    fn payload(&mut self, slot: Slot, vote: &Vote) -> Entry {
+        let at = slot.0.checked_sub(self.incoming_from.0).and_then(|at| usize::try_from(at).ok());
+        let arrived = at.and_then(|at| self.incoming.get_mut(at)).and_then(Option::take);
+        arrived.unwrap_or_else(|| {
+            let has_payload = match &vote.kind {
+                EntryKind::Command => true,
+                EntryKind::Swap(next) => next.is_last(),
+                EntryKind::Noop => false,
+            };
+            assert!(!has_payload, "a write and the end of a log come with their payload");
+            self.places.sealed(slot, &vote.kind)
+        })
+    }
+}
+
+/// What an entry is to consensus; nothing if no replica can have made it.
+pub(crate) fn kind_of(entry: &Entry) -> Option<EntryKind> {
+    match Note::of(entry).ok()? {
+        Some(Note::Members(members)) => Some(EntryKind::Swap(members.configuration)),
+        Some(Note::Split(split)) => Some(EntryKind::Swap(split.members.configuration)),
+        None if entry.operations.is_empty() => Some(EntryKind::Noop),
+        _ => Some(EntryKind::Command),
+    }
+}
+
+pub(crate) fn position(anchor: Anchor) -> Position {
+    Position { slot: anchor.slot, checksum: anchor.checksum }
+}
+
+pub(crate) fn anchor(position: Position) -> Anchor {
+    Anchor { slot: position.slot, checksum: position.checksum }
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    pub(crate) fn surroundings<'a>(&'a self, places: &'a Places) -> Surroundings<'a, R> {
+        let row = self.row();
+        Surroundings { hub: &self.hub, places, id: row.id, generation: row.generation }
+    }
+
+    /// The time, as far as this group needs it: a group with one member rests on no support.
+    pub(crate) fn now(&self, replica: &Replica) -> Time {
+        if replica.is_sole() { Time(0) } else { self.hub.now() }
+    }
+
+    /// Tells consensus something, and does what it asks.
+    pub(crate) fn tell(&self, input: Input<'_>) {
+        let mut group = self.group.borrow_mut();
+        let group = &mut *group;
+        if group.paused {
+            return;
+        }
+        let now = self.now(&group.replica);
+        let facts = self.surroundings(&group.places);
+        group.replica.step(now, input, &facts, &mut group.out);
+        self.perform(group);
+    }
+
+    /// Proposes an entry that the engine lets in, to be sent at the end of this turn. Nothing has been done if it is
+    /// refused.
+    pub(crate) fn propose_entry(
+        &self,
+        group: &mut Group,
+        entry: Entry,
+        checksum: u128,
+    ) -> Result<(), evenkeel_paxos::Refused> {
+        let slot = entry.slot;
+        let last = entry.lasting.then(|| Note::split(&entry)).flatten();
+        group.incoming.clear();
+        group.incoming.push(Some(entry));
+        group.incoming_from = slot;
+        let now = self.now(&group.replica);
+        let facts = self.surroundings(&group.places);
+        let (replica, out) = (&mut group.replica, &mut group.out);
+        let proposed = match last {
+            Some(split) => replica.end_with(now, split.members.configuration, checksum, &facts, out),
+            None => replica.propose(now, &[checksum], &facts, out),
+        };
+        let first = proposed.inspect_err(|_| {
+            // Otherwise an entry that consensus itself puts into this slot later would be taken for this one.
+            group.incoming.clear();
+        })?;
+        assert_eq!(first, slot, "a proposal follows the end of the log");
+        self.perform(group);
+        if !group.replica.is_sole() && !std::mem::replace(&mut group.is_unsent, true) {
+            self.journal.send_later(self.this());
+        }
+        Ok(())
+    }
+
+    /// Does what a step has asked, and what follows from that.
+    fn perform(&self, group: &mut Group) {
+        let mut out = std::mem::take(&mut group.out);
+        loop {
+            let actions = std::mem::take(&mut out.actions);
+            for action in &actions {
+                self.act(group, action, &out);
+            }
+            out.actions = actions;
+            out.clear();
+            self.advance_backlogs(group);
+            let Some((to, after, upto)) = group.loads.pop_front() else { break };
+            self.load(group, to, after, upto, &mut out);
+        }
+        group.out = out;
+        group.incoming.clear();
+        self.count_held(group);
+        self.set_alarm(group);
+        self.tell_stand(group);
+        self.wake_readers();
+    }
+
+    fn act(&self, group: &mut Group, action: &Action, out: &Output) {
+        if self.is_split() && !matches!(action, Action::Send { message: Message::Commit { .. }, .. }) {
+            // The others are to hear that the log has ended, and nothing else.
+            return;
+        }
+        match action {
+            Action::Persist { token, record, entries } => {
+                self.persist(group, *token, record, out.span(entries));
+            }
+            Action::Send { to, message, entries, after } => {
+                let votes = out.span(entries);
+                group.places.note_told(*to, commit_notices::told_by(message, votes.len()));
+                if *after <= group.durable || self.errs(mistakes::SENT_BEFORE_DURABLE) {
+                    self.send(group, *to, message, votes);
+                } else {
+                    group.held.push_back((*after, *to, *message, votes.to_vec()));
+                }
+            }
+            Action::Committed { chosen } => self.advance(group, chosen.slot),
+            Action::Leadership { leads, .. } => self.led(group, *leads),
+            Action::Load { to, after, upto } => group.loads.push_back((*to, *after, *upto)),
+            Action::NeedSnapshot { from, base } => self.fetch_snapshot(group, *from, *base),
+            Action::Blocked { .. } => self.life.block(),
+            Action::Removed => self.life.remove(),
+        }
+    }
+
+    fn persist(&self, group: &mut Group, token: Token, record: &Record, votes: &[Vote]) {
+        if self.life.is_halted() {
+            return;
+        }
+        if self.engine.log_failure().is_some() {
+            // The log takes nothing more, so it no longer holds what consensus believes. Writes that wait for it hear
+            // why it stopped.
+            self.life.halt();
+        }
+        let id = self.row().id;
+        // A start lets go of what the log says is chosen, so a log replica says no more than what it has let go of.
+        let known = |chosen: Slot| if group.is_log_replica() { self.engine.applied(id).slot } else { chosen };
+        let written = match *record {
+            Record::Promise { ballot } => self.engine.promise(id, ballot),
+            Record::Accept { ballot, after, chosen } if votes.is_empty() => {
+                self.engine.accepted(id, ballot, position(after), known(chosen).min(after.slot))
+            }
+            Record::Accept { after, chosen, .. } => {
+                let chosen = known(chosen);
+                self.write_entries(group, after.slot, chosen, votes)
+            }
+            Record::Begin { base, configuration } => self.write_begin(group, base, &configuration),
+        };
+        match written {
+            Ok(durable) => self.journal.push(self.this(), token, durable),
+            Err(refused) => self.halt(&refused),
+        }
+    }
+
+    fn write_entries(
+        &self,
+        group: &mut Group,
+        after: Slot,
+        chosen: Slot,
+        votes: &[Vote],
+    ) -> Result<Durable, Refused> {
+        let mut slot = after;
+        let mut durable = None;
+        for vote in votes {
+            slot = slot.next();
+            let entry = group.payload(slot, vote);
+            let entry = Entry { ballot: vote.ballot, chosen: chosen.min(slot), ..entry };
+            self.observe(entry.timestamp);
+            if entry.lasting {
+                group.places.learn_from(&self.hub, self.row().id, &entry);
+            }
+            // Writes complete in order: the last one speaks for all.
+            drop(durable.replace(self.engine.append(self.row().id, entry, vote.checksum)?));
+        }
+        Ok(durable.expect("there is at least one"))
+    }
+
+    /// Applies what is chosen, and wakes everybody who waits for it.
+    fn advance(&self, group: &mut Group, slot: Slot) {
+        // If the log has stopped or refused an entry, there is nothing to apply.
+        if slot <= self.applied() || self.life.is_halted() || self.life.rests() {
+            return;
+        }
+        if group.is_log_replica() {
+            self.set_applied(slot);
+            self.let_go(group);
+        } else {
+            self.apply(group, slot);
+        }
+        self.announce(group);
+        self.notice_soon(group);
+    }
+
+    /// The next support messages tell the others what this member has to announce.
+    fn announce(&self, group: &mut Group) {
+        group.announcements = ANNOUNCEMENTS;
+        self.hub.announce(self.row().id);
+    }
+
+    /// Applies what is chosen to the content.
+    fn apply(&self, group: &mut Group, slot: Slot) {
+        self.extend_backlogs(slot);
+        while let Some(mark) = self.apply_to_mark(group, slot) {
+            self.reach_mark(group, mark, slot);
+        }
+        self.set_applied(slot);
+        let most = self.engine.remember(self.row().id, group.sessions.bytes() as u64);
+        group.sessions.shrink(usize::try_from(most).unwrap_or(usize::MAX));
+        self.keep_back(group);
+        if group.split.is_some() {
+            self.end(group);
+        }
+    }
+
+    /// Applies up to `slot`, or only to the next mark, which it yields.
+    fn apply_to_mark(&self, group: &mut Group, slot: Slot) -> Option<Slot> {
+        let leads = group.leads();
+        let Group { sessions, settings, kept, pending_tokens, marks, split, .. } = group;
+        let mut mark = None;
+        self.engine.apply(self.row().id, slot, |entry| {
+            marks.pass(entry);
+            self.noted.pass(entry);
+            self.hub.absent_keys.borrow_mut().invalidate(self.row().id, entry);
+            let note = Note::of(entry).expect("it was read when it came");
+            match &note {
+                Some(Note::Token(note)) => {
+                    pending_tokens.remove(&(note.token.session, note.token.sequence));
+                    sessions.record(note, entry.slot, entry.timestamp, first_image(entry));
+                }
+                Some(Note::Settings(next)) => {
+                    settings.renew(*next);
+                    sessions.pass(entry.timestamp);
+                }
+                Some(Note::Split(last)) => {
+                    *split = Some(last.clone());
+                    sessions.pass(entry.timestamp);
+                }
+                Some(next @ (Note::Table(_) | Note::Standing(_))) => {
+                    if kept.pass(next) && leads {
+                        self.hub.errands.add(self.row().id);
+                    }
+                    sessions.pass(entry.timestamp);
+                }
+                Some(Note::Members(_) | Note::Mark) | None => sessions.pass(entry.timestamp),
+            }
+            mark = (note == Some(Note::Mark)).then_some(entry.slot);
+            if mark.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        sessions.shrink(self.hub.config.outcomes_bytes_max);
+        mark
+    }
+
+    /// Applies what was chosen while this member rested, if it did.
+    pub(crate) fn end_rest(&self, group: &mut Group) {
+        if self.life.end_rest() {
+            let chosen = group.replica.chosen().slot;
+            self.advance(group, chosen);
+        }
+    }
+
+    /// Leadership was won or lost.
+    fn led(&self, group: &mut Group, leads: bool) {
+        if leads {
+            self.end_rest(group);
+        }
+        group.pending_tokens.clear();
+        if leads {
+            self.adopt(group);
+        }
+        self.leadership_changed(leads);
+    }
+
+    pub(crate) fn set_alarm(&self, group: &mut Group) {
+        let sole = group.replica.is_sole();
+        let wake = group.replica.wake().filter(|_| !sole && !self.life.is_halted());
+        if wake.is_none() || group.leads() {
+            self.hub.settle(self.row().id);
+        }
+        // Its halves are to take its place at once.
+        let wake = if self.is_split() { Some(Time(0)) } else { wake };
+        if wake != group.alarm {
+            self.hub.set_alarm(self.row().id, group.alarm, wake);
+            group.alarm = wake;
+        }
+    }
+
+    /// Where this group stands among those that want to elect a leader; nothing if this member leads.
+    pub(crate) fn seeker(&self) -> Option<Seeker> {
+        let group = self.group.borrow();
+        if group.leads() {
+            return None;
+        }
+        let (facts, now) = (self.surroundings(&group.places), self.hub.now());
+        let (own, configuration) = (group.replica.member().id, group.replica.configuration());
+        let is_heard = |id: MemberId| id == own || facts.given(id).live(now);
+        let place = configuration.ids().iter().position(|&id| id == own).unwrap_or(usize::MAX);
+        Some(Seeker { is_hopeless: !group.replica.may_elect(is_heard), place, id: self.row().id })
+    }
+
+    /// The time that this group asked for has come.
+    pub(crate) fn on_alarm(&self) {
+        self.group.borrow_mut().alarm = None;
+        self.tell(Input::Tick);
+    }
+
+    /// Support began or lapsed with a core on which a member of this group lives.
+    pub(crate) fn on_liveness(&self) {
+        let waits = {
+            let group = self.group.borrow();
+            // A member that waits for its turn to stand for election is told when the turn comes.
+            !group.leads() && group.alarm.is_some_and(|at| at <= self.hub.now())
+        };
+        if !waits {
+            self.tell(Input::Liveness);
+            self.repeat_held();
+        }
+    }
+
+    /// What a leader announces may be lost each time, or overtake the entry. So a follower whose last entries are not known to
+    /// be chosen asks, and does not rest before it knows.
+    fn ask_what_is_chosen(&self, group: &mut Group) -> bool {
+        let Some((leader, question)) = group.replica.question().filter(|_| !self.life.is_halted()) else {
+            return false;
+        };
+        self.send_body(group, leader, messages::plain(question));
+        group.announcements = ANNOUNCEMENTS;
+        true
+    }
+
+    /// Called after a round of announcements; returns whether another one is wanted. After the last one the group is
+    /// idle.
+    pub(crate) fn announced(&self) -> bool {
+        let mut group = self.group.borrow_mut();
+        group.announcements = group.announcements.saturating_sub(1);
+        if group.announcements == 0 && !self.ask_what_is_chosen(&mut group) {
+            group.rest();
+            self.engine.rest(self.row().id);
+        }
+        group.announcements > 0
+    }
+}
+
+impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
+    fn send_proposed(&self) {
+        let mut group = self.group.borrow_mut();
+        let group = &mut *group;
+        group.is_unsent = false;
+        if group.paused {
+            return;
+        }
+        let now = self.now(&group.replica);
+        let facts = self.surroundings(&group.places);
+        group.replica.send_proposed(now, &facts, &mut group.out);
+        self.perform(group);
+    }
+
+    fn untold(&self) -> &Cell<Option<Token>> {
+        &self.untold
+    }
+
+    fn persisted(&self, token: Token) {
+        let _attribution = evenkeel_storage::Attribution::enter(self.row().id);
+        let mut group = self.group.borrow_mut();
+        let group = &mut *group;
+        if group.paused {
+            group.deferred = Some(token);
+            return;
+        }
+        group.durable = group.durable.max(token);
+        let now = self.now(&group.replica);
+        let facts = self.surroundings(&group.places);
+        group.replica.step(now, Input::Persisted { token }, &facts, &mut group.out);
+        while group.held.front().is_some_and(|held| held.0 <= token) {
+            let (_, to, message, votes) = group.held.pop_front().expect("looked at on the line above");
+            let next = group.held.front().filter(|next| next.0 <= token && next.1 == to);
+            let is_superfluous = next.is_some_and(|next| messages::says_all_of(&next.2, &message));
+            // Once its records are gone, a member no longer answers for them.
+            if !is_superfluous && !self.life.is_halted() {
+                self.send(group, to, &message, &votes);
+            }
+        }
+        self.perform(group);
+    }
+
+    fn failed(&self, reason: &WalFailed) {
+        self.halt_because(reason);
+    }
+}
+
+/// Members, outcomes, settings and what else is kept, in their written form.
+pub(crate) fn state_of(
+    membership: &Membership,
+    sessions: &Sessions,
+    settings: &PartitionSettings,
+    kept: &Kept,
+) -> Rc<[u8]> {
+    let mut to = crate::format::bytes::Writer::default();
+    membership.write(&mut to);
+    sessions.write(&mut to);
+    to.u8(settings::VERSION);
+    settings::write(settings, &mut to);
+    kept.write(&mut to);
+    Rc::from(&to.bytes[..])
+}
+
+/// The same from what was written down with a snapshot. Earlier programs wrote no settings.
+pub(crate) fn read_state(state: &[u8]) -> Option<(Membership, Sessions, PartitionSettings, Kept)> {
+    let mut from = crate::format::bytes::Reader::new(state);
+    let (membership, sessions) = (Membership::read(&mut from)?, Sessions::read(&mut from)?);
+    let settings = match from.u8() {
+        None => PartitionSettings::default(),
+        Some(settings::VERSION) => settings::read(&mut from)?,
+        Some(_) => return None,
+    };
+    Some((membership, sessions, settings, Kept::read(&mut from)?))
+}
+
+/// The image that a write with a token left: its item comes first, whatever follows from it.
+pub(crate) fn first_image(entry: &Entry) -> Option<&Rc<[u8]>> {
+    match entry.operations.first() {
+        Some(Operation::Put { image, .. }) => Some(image),
+        Some(Operation::Delete { .. }) | None => None,
+    }
+}
+
+/// The token of a write and where it stands.
+pub(crate) fn pending_slot(group: &RefCell<Group>, token: RequestToken) -> Option<Slot> {
+    group.borrow().pending_tokens.get(&(token.session, token.sequence)).copied()
+}

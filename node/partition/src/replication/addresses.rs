@@ -1,0 +1,155 @@
+//! Where the members of a group live, and what its consensus asks about that.
+
+use crate::format::membership::Membership;
+use crate::format::note::Note;
+use crate::hub::Hub;
+use evenkeel_host::Runtime;
+use evenkeel_model::{Generation, PartitionId, Place, Slot};
+use evenkeel_paxos::{Anchor, Configuration, EntryKind, Facts, Grant, MemberId, Settings, Time};
+use evenkeel_storage::Entry;
+
+/// The members that this one has heard of, itself among them: where they live, and whether their content is whole.
+#[derive(Default)]
+pub(crate) struct Places {
+    known: Vec<Known>,
+    /// The group, while the roster of this core says which other cores it is shared with.
+    listed: Option<PartitionId>,
+}
+
+struct Known {
+    member: MemberId,
+    place: Place,
+    /// The number of its core; nothing for this one.
+    core: Option<usize>,
+    /// Until when its content is taken to be damaged.
+    damaged_until: Time,
+    /// This member has told it that the log is chosen up to here.
+    told: Slot,
+}
+
+/// What the replica asks its surroundings.
+pub(crate) struct Surroundings<'a, R> {
+    pub hub: &'a Hub<R>,
+    pub places: &'a Places,
+    pub id: PartitionId,
+    pub generation: Generation,
+}
+
+impl Places {
+    /// Takes note of where a member lives.
+    pub fn learn<R: Runtime>(&mut self, hub: &Hub<R>, member: MemberId, place: Place) {
+        if self.place(member).is_none() {
+            let (core, damaged_until) = (hub.core(place), Time::default());
+            if let Some((core, id)) = core.zip(self.listed) {
+                hub.roster.borrow_mut().share(core, id);
+            }
+            self.known.push(Known { member, place, core, damaged_until, told: Slot(0) });
+        }
+    }
+
+    /// From now on the roster says where the members of this group are.
+    pub(super) fn enter<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId) {
+        let mut roster = hub.roster.borrow_mut();
+        self.cores().for_each(|core| roster.share(core, id));
+        self.listed = Some(id);
+    }
+
+    /// It does so no more.
+    pub(super) fn leave<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId) {
+        let mut roster = hub.roster.borrow_mut();
+        self.cores().for_each(|core| roster.share_no_more(core, id));
+        self.listed = None;
+    }
+
+    fn cores(&self) -> impl Iterator<Item = usize> {
+        self.known.iter().filter_map(|known| known.core)
+    }
+
+    pub fn learn_all<R: Runtime>(&mut self, hub: &Hub<R>, membership: &Membership) {
+        membership.seats().for_each(|seat| self.learn(hub, seat.member, seat.place));
+    }
+
+    /// Takes note of what an entry says that stands in the log of a partition, chosen or not: where members live, and
+    /// which halves may come.
+    pub fn learn_from<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId, entry: &Entry) {
+        match Note::of(entry) {
+            Ok(Some(Note::Members(members))) => self.learn_all(hub, &members),
+            Ok(Some(Note::Split(split))) => {
+                hub.families.borrow_mut().expect(id, split.ids().map(|(half, _)| half));
+            }
+            _ => {}
+        }
+    }
+
+    pub fn place(&self, member: MemberId) -> Option<Place> {
+        self.known(member).map(|known| known.place)
+    }
+
+    pub fn core(&self, member: MemberId) -> Option<usize> {
+        self.known(member)?.core
+    }
+
+    fn known(&self, member: MemberId) -> Option<&Known> {
+        self.known.iter().find(|known| known.member == member)
+    }
+
+    /// Whether the content of a member is taken to be damaged.
+    pub fn is_damaged(&self, member: MemberId, now: Time) -> bool {
+        self.known(member).is_some_and(|known| now < known.damaged_until)
+    }
+
+    /// Takes the content of a member to be damaged until that time.
+    pub fn note_damage(&mut self, member: MemberId, until: Time) {
+        let known = self.known.iter_mut().find(|known| known.member == member);
+        known.into_iter().for_each(|known| known.damaged_until = until);
+    }
+
+    /// Up to where this member has told another one that the log is chosen.
+    pub(super) fn told(&self, member: MemberId) -> Slot {
+        self.known(member).map(|known| known.told).unwrap_or_default()
+    }
+
+    pub(super) fn note_told(&mut self, member: MemberId, chosen: Slot) {
+        let known = self.known.iter_mut().find(|known| known.member == member);
+        known.into_iter().for_each(|known| known.told = known.told.max(chosen));
+    }
+
+    /// The members with their places.
+    pub fn membership(&self, configuration: &Configuration) -> Membership {
+        let places = configuration.ids().iter().map(|&id| self.place(id).unwrap_or_default()).collect();
+        Membership { configuration: *configuration, places }
+    }
+
+    /// An entry without operations: its content follows from its kind and place.
+    pub(super) fn sealed(&self, slot: Slot, kind: &EntryKind) -> Entry {
+        match kind {
+            EntryKind::Swap(configuration) => {
+                Entry { slot, ..Note::Members(self.membership(configuration)).entry() }
+            }
+            EntryKind::Command | EntryKind::Noop => Entry { slot, ..Entry::default() },
+        }
+    }
+}
+
+impl<R: Runtime> Facts for Surroundings<'_, R> {
+    fn settings(&self) -> &Settings {
+        &self.hub.config.settings
+    }
+
+    fn received(&self, member: MemberId) -> Grant {
+        self.places.core(member).map(|core| self.hub.supports.borrow().received(core)).unwrap_or_default()
+    }
+
+    fn given(&self, member: MemberId) -> Grant {
+        self.places.core(member).map(|core| self.hub.supports.borrow().given(core)).unwrap_or_default()
+    }
+
+    fn is_damaged(&self, member: MemberId) -> bool {
+        self.places.is_damaged(member, self.hub.now()) || self.hub.is_sick(self.places.core(member))
+    }
+
+    fn seal(&self, previous: Anchor, kind: &EntryKind) -> u128 {
+        let entry = self.places.sealed(previous.slot.next(), kind);
+        entry.checksum(self.id, self.generation, previous.checksum)
+    }
+}

@@ -1,0 +1,236 @@
+//! Brings the receiver of a snapshot up to date from its [backlog](crate::replication::backlog), and throttles writes for it.
+//!
+//! Only a receiver that makes progress slows writes. For any other the backlog grows until it overflows or times out.
+//! The receiver then catches up from the WAL if it can, or starts over.
+
+use super::Group;
+use crate::error::WriteError;
+use crate::mistakes;
+use crate::partition::Partition;
+use crate::replication::backlog::{Backlog, Phase, Stored};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{PartitionId, Slot};
+use evenkeel_paxos::{Anchor, Configuration, Facts, MemberId};
+use evenkeel_storage::{Position, ReadBack, Spilled, attributed};
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+/// The delay of a write when a backlog is at its limit.
+const WRITE_DELAY_MAX: Duration = Duration::from_millis(500);
+/// A receiver without progress for this long is stalled, and no longer slows writes.
+const STALLED_NS: u64 = 3_000_000_000;
+/// Its backlog is dropped after this long. A receiver that is installing delays writes up to this long.
+const BACKLOG_TIMEOUT_NS: u64 = 30_000_000_000;
+/// The timeout for a reachable receiver that is installing, which includes freeing its old tree.
+const INSTALL_TIMEOUT_NS: u64 = 600_000_000_000;
+/// Interval between checks whether a backlog is still needed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A receiver has caught up after this many consecutive checks without significant lag.
+const CAUGHT_UP_CHECKS: u32 = 2;
+
+type DiskBacklog<D, R> = Backlog<Spilled<D, R>>;
+
+/// The backlogs of one replica: at most one per receiver, and usually none.
+pub(crate) type Backlogs<D, R> = RefCell<Vec<DiskBacklog<D, R>>>;
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Calls `visit` with the backlog of a receiver, if it has one.
+    pub(crate) fn with_backlog<T>(
+        &self,
+        to: MemberId,
+        visit: impl FnOnce(&mut DiskBacklog<D, R>) -> T,
+    ) -> Option<T> {
+        self.backlogs.borrow_mut().iter_mut().find(|backlog| backlog.to == to).map(visit)
+    }
+
+    /// Keeps all entries from now on for a receiver whose snapshot has just been pinned.
+    pub(crate) fn start_backlog(&self, group: &Group, to: MemberId) {
+        let (mut backlogs, now_ns) = (self.backlogs.borrow_mut(), self.hub.runtime.now_ns());
+        backlogs.retain(|backlog| backlog.to != to || !backlog.has_progressed);
+        if let Some(backlog) = backlogs.iter_mut().find(|backlog| backlog.to == to) {
+            // The request was a retry, and the first answer may still arrive. This backlog serves both snapshots.
+            backlog.phase = Phase::Sending;
+        } else if !self.errs(mistakes::BACKLOG_NOT_KEPT) {
+            let base = (group.replica.chosen(), *group.replica.configuration());
+            backlogs.push(Backlog::new(to, base, self.hub.config.copy_tail_bytes_max, now_ns));
+            let (this, runtime) = (Rc::downgrade(&self.this()), self.hub.runtime.clone());
+            self.hub.runtime.spawn(expire_backlog(this, runtime, to, now_ns));
+        }
+    }
+
+    /// Adds the entries up to a chosen slot to all backlogs. Call this before they are applied.
+    pub(super) fn extend_backlogs(&self, upto: Slot) {
+        self.backlogs.borrow_mut().retain_mut(|backlog| {
+            while backlog.end() < upto {
+                // There is a gap if this replica has installed a snapshot itself.
+                let next = self.engine.entry(self.row().id, backlog.end().next());
+                let Some((entry, checksum)) = next else { return false };
+                backlog.push(entry, checksum);
+            }
+            self.spill(backlog);
+            !backlog.has_overflowed()
+        });
+    }
+
+    /// Moves chunks to disk, one at a time, while too much of a backlog is in memory.
+    fn spill(&self, backlog: &mut DiskBacklog<D, R>) {
+        let Some(entries) = backlog.next_spill().filter(|_| !backlog.is_spilling) else { return };
+        let (entries, id) = (entries.to_vec(), (backlog.to, backlog.created_ns));
+        backlog.is_spilling = true;
+        let (this, engine) = (Rc::downgrade(&self.this()), self.engine.clone());
+        self.hub.runtime.spawn(attributed(self.row().id, async move {
+            let spilled = engine.spill(&entries).await;
+            let Some(this) = this.upgrade() else { return };
+            let mut backlogs = this.backlogs.borrow_mut();
+            let Some(at) = backlogs.iter().position(|one| (one.to, one.created_ns) == id) else { return };
+            let (Ok(spilled), Some((last, _)), false) = (spilled, entries.last(), this.life.is_over()) else {
+                // Memtable flushes need the disk space more urgently.
+                backlogs.remove(at);
+                return;
+            };
+            backlogs[at].is_spilling = false;
+            backlogs[at].set_spilled(last.slot, spilled);
+            this.spill(&mut backlogs[at]);
+        }));
+    }
+
+    /// Serves a load from the member's backlog, now or when its window opens. Returns false if no backlog has the entries.
+    pub(super) fn load_from_backlog(&self, group: &mut Group, to: MemberId, after: Slot) -> bool {
+        let mut backlogs = self.backlogs.borrow_mut();
+        let Some(backlog) = backlogs.iter_mut().find(|backlog| backlog.to == to) else { return false };
+        let Some((start, stored)) = backlog.chunk_after(after) else { return false };
+        let is_open =
+            group.replica.replication(to).is_none_or(|peer| backlog.is_window_open(peer.known, after));
+        backlog.deferred = (!is_open).then_some(after);
+        if is_open && group.reading.start(to) {
+            let this = Rc::downgrade(&self.this());
+            self.hub.runtime.spawn(attributed(self.row().id, async move {
+                let read = read_chunk(start, stored, after).await;
+                let Some(this) = this.upgrade() else { return };
+                if read.is_none() {
+                    this.backlogs.borrow_mut().retain(|backlog| backlog.to != to);
+                }
+                this.hand_on(to, after, read);
+            }));
+        }
+        true
+    }
+
+    /// Releases what receivers have acknowledged, and queues the loads whose window has opened.
+    pub(super) fn advance_backlogs(&self, group: &mut Group) {
+        for backlog in self.backlogs.borrow_mut().iter_mut() {
+            let Some(peer) = group.replica.replication(backlog.to) else { continue };
+            backlog.acknowledge_entries(peer.matched, || self.hub.runtime.now_ns());
+            if backlog.deferred.is_some() && backlog.is_window_open(peer.known, peer.sent) {
+                backlog.deferred = None;
+                group.loads.push_back((backlog.to, peer.sent, group.replica.chosen().slot));
+            }
+        }
+    }
+
+    /// The base of the snapshot that a member is receiving, if its log ends before that. A `Begin` with a later base would
+    /// start a second transfer if it arrived just after the install.
+    pub(super) fn transfer_base(&self, to: MemberId, after: Slot) -> Option<(Anchor, Configuration)> {
+        let base = self.with_backlog(to, |backlog| backlog.base)?;
+        (after < base.0.slot && !self.errs(mistakes::BEGIN_PAST_SNAPSHOT)).then_some(base)
+    }
+
+    /// Whether a transfer is making progress that another leader could not complete, because it lacks the backlog.
+    pub(crate) fn is_transferring(&self) -> bool {
+        let needs_backlog = |backlog: &DiskBacklog<D, R>| {
+            let peer = self.group.borrow().replica.replication(backlog.to);
+            peer.is_some_and(|peer| self.engine.position(self.row().id, peer.known).is_none())
+        };
+        self.backlog_pressure(BACKLOG_TIMEOUT_NS).is_some()
+            && self.backlogs.borrow().iter().any(needs_backlog)
+    }
+
+    /// The highest pressure of a backlog whose receiver makes progress, or has been installing for less than `install_ns`.
+    fn backlog_pressure(&self, install_ns: u64) -> Option<f64> {
+        let is_active = |backlog: &&DiskBacklog<D, R>| {
+            let timeout_ns = if backlog.phase == Phase::Installing { install_ns } else { STALLED_NS };
+            let is_stalled = self.hub.runtime.now_ns() >= backlog.progress_ns + timeout_ns;
+            !is_stalled && self.leads_reachable(backlog.to) || self.errs(mistakes::STALLED_RECEIVER_THROTTLES)
+        };
+        self.backlogs.borrow().iter().filter(is_active).map(Backlog::pressure).reduce(f64::max)
+    }
+
+    fn leads_reachable(&self, id: MemberId) -> bool {
+        let group = self.group.borrow();
+        let is_reachable = self.surroundings(&group.places).given(id).live(self.hub.now());
+        is_reachable && group.replica.replication(id).is_some()
+    }
+
+    /// Delays a write while a backlog is near its limit, and returns whether it did. The catalogue is exempt, because all
+    /// repairs depend on it.
+    pub(crate) async fn delay_write(&self) -> bool {
+        let pressure = self.backlog_pressure(BACKLOG_TIMEOUT_NS).unwrap_or(0.0);
+        if pressure <= 0.0
+            || self.row().id == PartitionId::CATALOGUE
+            || self.errs(mistakes::WRITES_NOT_THROTTLED)
+        {
+            return false;
+        }
+        self.hub.runtime.sleep(WRITE_DELAY_MAX.mul_f64(pressure * pressure)).await;
+        true
+    }
+
+    /// Delays a write as [`Partition::delay_write`] does.
+    ///
+    /// # Errors
+    /// [`WriteError::CatchingUp`] if the backlog is still at its limit afterwards.
+    pub(crate) async fn throttle_write(&self) -> Result<(), WriteError> {
+        let is_full = self.delay_write().await && self.backlog_pressure(STALLED_NS) >= Some(1.0);
+        if is_full { Err(WriteError::CatchingUp) } else { Ok(()) }
+    }
+}
+
+/// Reads the entries after a slot from a chunk that follows `start`.
+async fn read_chunk<D: Disk, R: Runtime>(
+    start: Position,
+    stored: Stored<Spilled<D, R>>,
+    after: Slot,
+) -> Option<ReadBack> {
+    let mut skipped = match stored {
+        Stored::Memory(entries) => entries,
+        Stored::Disk(spilled) => spilled.read().await?,
+    };
+    let entries = skipped.split_off(skipped.partition_point(|(entry, _)| entry.slot <= after));
+    let checksum = skipped.last().map_or(start.checksum, |(_, checksum)| *checksum);
+    Some(ReadBack { after: Position { slot: after, checksum }, entries })
+}
+
+/// Drops a backlog when its receiver has caught up or timed out, or when the disk is full.
+async fn expire_backlog<D: Disk, R: Runtime>(
+    partition: Weak<Partition<D, R>>,
+    runtime: R,
+    to: MemberId,
+    created_ns: u64,
+) {
+    let (mut previous_end, mut good_checks) = (Slot(u64::MAX), 0);
+    loop {
+        runtime.sleep(CHECK_INTERVAL).await;
+        let Some(this) = partition.upgrade() else { return };
+        let mut backlogs = this.backlogs.borrow_mut();
+        let Some(at) = backlogs.iter().position(|one| (one.to, one.created_ns) == (to, created_ns)) else {
+            return;
+        };
+        let backlog = &backlogs[at];
+        let is_sending = backlog.phase == Phase::Sending && this.is_pinned_for(to);
+        let keeps_up = this.group.borrow().replica.replication(to).is_some_and(|peer| {
+            let is_in_memory = this.engine.position(this.row().id, peer.known).is_some();
+            let is_close = is_in_memory && backlog.phase == Phase::Replaying;
+            is_close || peer.known >= previous_end && backlog.deferred.is_none()
+        });
+        (previous_end, good_checks) =
+            (backlog.end(), if keeps_up && !is_sending { good_checks + 1 } else { 0 });
+        let is_installing = backlog.phase == Phase::Installing && this.leads_reachable(to);
+        let timeout_ns = if is_installing { INSTALL_TIMEOUT_NS } else { BACKLOG_TIMEOUT_NS };
+        let has_timed_out = runtime.now_ns() >= backlog.progress_ns + timeout_ns;
+        if good_checks >= CAUGHT_UP_CHECKS || has_timed_out || this.engine.is_disk_full() {
+            backlogs.remove(at);
+            return;
+        }
+    }
+}

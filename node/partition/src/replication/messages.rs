@@ -1,0 +1,288 @@
+//! What a member sends to others, and what it takes from them.
+//!
+//! Consensus knows entries by their checksums; their payloads are added here. What arrives is checked: entries must
+//! chain to the one that the message says they follow, and there must be room for them.
+
+use super::log_reader::vote_for;
+use super::parking::Append;
+use super::{Group, anchor, kind_of};
+use crate::message::{Body, GroupMessage, Piece};
+use crate::partition::Partition;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{Place, Slot};
+use evenkeel_paxos::{Anchor, Input, MemberId, MemberKind, Message, Output, Vote};
+use evenkeel_storage::{Entry, Operation, Position};
+
+/// Approximate payload bytes in one message; more are sent in several.
+const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    pub(super) fn send(&self, group: &Group, to: MemberId, message: &Message, votes: &[Vote]) {
+        match *message {
+            Message::Accept { after, .. } | Message::Entries { after, .. } if !votes.is_empty() => {
+                self.send_entries(group, to, message, after, votes);
+            }
+            Message::Promise { configuration, .. } | Message::Begin { configuration, .. } => {
+                let members = Some(group.places.membership(&configuration));
+                let (votes, end) = (votes.to_vec(), self.send_state(group, to, message));
+                let body = Body::Consensus { message: *message, votes, entries: Vec::new(), end, members };
+                self.send_body(group, to, body);
+            }
+            message => self.send_body(group, to, plain(message)),
+        }
+    }
+
+    /// Sends entries with their payloads, in several messages if they are large. Accepts may be cut anywhere, and a
+    /// request may be answered in part.
+    fn send_entries(&self, group: &Group, to: MemberId, message: &Message, first: Anchor, votes: &[Vote]) {
+        if self.repeat_entries(group, to, message, votes) {
+            return;
+        }
+        let (mut after, mut entries, mut bytes) = (first, Vec::with_capacity(votes.len()), 0);
+        let mut at = first;
+        for vote in votes {
+            // Entries that were dropped or trimmed meanwhile are not sent; the other member asks again if it needs
+            // them.
+            let next = at.slot.next();
+            let held = self.engine.entry(self.row().id, next).or_else(|| group.reading.entry(next));
+            let Some((entry, _)) = held.filter(|(_, checksum)| *checksum == vote.checksum) else { break };
+            bytes += payload_bytes(&entry);
+            at = Anchor { slot: entry.slot, checksum: vote.checksum };
+            entries.push(entry);
+            if bytes >= MESSAGE_BYTES_MAX {
+                let entries = std::mem::take(&mut entries);
+                self.send_body(group, to, carrying(message, after, entries, at.checksum));
+                (after, bytes) = (at, 0);
+                if matches!(message, Message::Entries { .. }) {
+                    return;
+                }
+            }
+        }
+        if !entries.is_empty() {
+            self.send_body(group, to, carrying(message, after, entries, at.checksum));
+        }
+    }
+
+    /// Followers are mostly sent the same entries. If that is so, sends a member those that another one was sent last.
+    fn repeat_entries(&self, group: &Group, to: MemberId, message: &Message, votes: &[Vote]) -> bool {
+        let (Some(place), Some(last)) = (group.places.place(to), votes.last()) else { return false };
+        let (message, end) = (*message, last.checksum);
+        let outline = Body::Consensus { message, votes: Vec::new(), entries: Vec::new(), end, members: None };
+        self.hub.repeat(group.places.core(to), place, &self.message(group, to, outline))
+    }
+
+    pub(crate) fn send_body(&self, group: &Group, to: MemberId, body: Body) {
+        let Some(place) = group.places.place(to) else { return };
+        self.hub.say(group.places.core(to), place, self.message(group, to, body));
+    }
+
+    pub(super) fn message(&self, group: &Group, to: MemberId, body: Body) -> GroupMessage {
+        let row = self.row();
+        let from = group.replica.member().id;
+        GroupMessage { partition: row.id, generation: row.generation, from, to, body }
+    }
+
+    /// Hands older entries of the log to consensus, which will send them.
+    pub(super) fn load(&self, group: &mut Group, to: MemberId, after: Slot, upto: Slot, out: &mut Output) {
+        if self.load_from_backlog(group, to, after) {
+            return;
+        }
+        let id = self.row().id;
+        // A new log replica has no use for what is chosen, even if that is in memory.
+        let is_new = after == Slot(0) && group.replica.leads_log_replica(to);
+        let Some(begins) = self.engine.position(id, after).filter(|_| !is_new) else {
+            match is_new || group.replica.may_leap(to) || !self.may_read_back(group, to, after) {
+                true => self.trimmed(group, to, after, out),
+                false => self.read_back(group, to, after),
+            }
+            return;
+        };
+        self.loaded(group, to, begins, &self.votes_behind(after, upto), out);
+    }
+
+    /// What consensus knows of the entries behind a slot, as far as they are in memory and fit into a message.
+    fn votes_behind(&self, after: Slot, upto: Slot) -> Vec<Vote> {
+        let (mut votes, mut bytes) = (Vec::new(), 0);
+        for slot in after.0 + 1..=upto.0 {
+            let Some((entry, checksum)) = self.engine.entry(self.row().id, Slot(slot)) else { break };
+            let Some(vote) = vote_for(&entry, checksum) else { break };
+            bytes += payload_bytes(&entry);
+            votes.push(vote);
+            if bytes >= MESSAGE_BYTES_MAX {
+                break;
+            }
+        }
+        votes
+    }
+
+    /// Sends the others once more what they may lack of a log that has ended, because this leader answers nobody from
+    /// now on. If one of two members that hold the end dies, the halves need the third one.
+    pub(crate) fn send_rest(&self, group: &Group) {
+        let (row, own, chosen) = (self.row(), group.replica.member().id, group.replica.chosen().slot);
+        for (to, held) in group.replica.durable_logs() {
+            let after = self.engine.position(row.id, held).filter(|_| to != own && held < chosen);
+            let Some(after) = after.map(anchor) else { continue };
+            let (ballot, generation) = (group.replica.promised(), row.generation);
+            let message = Message::Accept { ballot, generation, after, chosen };
+            self.send_entries(group, to, &message, after, &self.votes_behind(held, chosen));
+        }
+    }
+
+    /// What this leader has chosen lately, addressed to the member on a core.
+    pub(crate) fn announcement(&self, core: usize) -> Option<GroupMessage> {
+        let group = self.group.borrow();
+        let message = group.replica.announcement().filter(|_| group.announcements > 0)?;
+        let to = group.member_on(core)?;
+        Some(self.message(&group, to, plain(message)))
+    }
+
+    /// Takes a message in, if its content matches its description.
+    pub(crate) fn receive(&self, place: Place, from: MemberId, to: MemberId, body: Body) {
+        {
+            let mut group = self.group.borrow_mut();
+            if to != group.replica.member().id || self.life.is_halted() || group.is_paused() {
+                return;
+            }
+            group.places.learn(&self.hub, from, place);
+        }
+        match body {
+            Body::Consensus { message, votes, entries, end, members } => {
+                if let Some(members) = members {
+                    self.group.borrow_mut().places.learn_all(&self.hub, &members);
+                }
+                if self.lacks_state(&message, end) {
+                    return;
+                }
+                if entries.is_empty() {
+                    self.tell(Input::Message { from, message, entries: &votes });
+                } else {
+                    self.append_or_park(Append { from, message, entries, end });
+                }
+            }
+            Body::PieceWanted { base, number, .. } => self.send_piece(from, base, number),
+            Body::Piece(Piece { base, last: Some(end), .. }) if self.kind() == MemberKind::Log => {
+                self.begin_with(base, end);
+            }
+            Body::Piece(piece) => self.take_piece(from, piece),
+            Body::Damaged => self.hear_of_damage(from),
+            Body::MarkWanted { keep } => self.tell_mark(from, keep),
+            Body::Marked(marked) => self.hear_of_mark(from, marked),
+            Body::PageWanted { page, kind } => self.send_page(from, page, kind),
+            Body::Page(bytes) => self.take_page(bytes),
+            Body::Differs => self.hear_of_difference(from),
+            Body::Held { upto } => self.hear_of_held(upto),
+            Body::Crowded { behind, bytes, bytes_max } => self.hear_of_crowd(from, behind, bytes, bytes_max),
+        }
+    }
+
+    /// Entries to be appended: they must chain to what the message says they follow, and there must be room.
+    /// Returns the message if the engine does not admit its entries now.
+    pub(super) fn receive_entries(&self, append: Append) -> Option<Append> {
+        let Append { from, message, entries, end } = append;
+        let (ballot, after) = match message {
+            Message::Accept { ballot, after, .. } | Message::Entries { ballot, after } => (ballot, after),
+            _ => return None,
+        };
+        self.report_held();
+        let row = self.row();
+        let (mut votes, mut before) = (std::mem::take(&mut self.group.borrow_mut().votes), after);
+        votes.clear();
+        for entry in &entries {
+            let kind = kind_of(entry).filter(|_| entry.slot == before.slot.next())?;
+            let checksum = entry.checksum(row.id, row.generation, before.checksum);
+            votes.push(Vote { ballot, checksum, kind });
+            before = Anchor { slot: entry.slot, checksum };
+        }
+        // A new leader sends again what is not known to be chosen. What is here already takes no more room.
+        let known = self.applied();
+        let is_here = |(entry, vote): &(&Entry, &Vote)| {
+            let is_same = |here: Position| here.checksum == vote.checksum;
+            entry.slot <= known || self.engine.position(row.id, entry.slot).is_some_and(is_same)
+        };
+        let here = entries.iter().zip(&votes).take_while(is_here).count();
+        if before.checksum != end {
+            // It is sent again.
+            return None;
+        }
+        if self.engine.admits(row.id, &entries[here..]).is_err() {
+            return Some(Append { from, message, entries, end });
+        }
+        let mut group = self.group.borrow_mut();
+        let group = &mut *group;
+        group.incoming.clear();
+        group.incoming.extend(entries.into_iter().map(Some));
+        group.incoming_from = after.slot.next();
+        let now = self.now(&group.replica);
+        let facts = self.surroundings(&group.places);
+        let input = Input::Message { from, message, entries: &votes };
+        group.replica.step(now, input, &facts, &mut group.out);
+        group.votes = votes;
+        self.perform(group);
+        if group.announcements == 0 {
+            // It does not rest before it knows what has become of them.
+            self.announce(group);
+        }
+        None
+    }
+}
+
+/// Whether a message acknowledges all that an earlier one to the same member does.
+pub(super) fn says_all_of(message: &Message, earlier: &Message) -> bool {
+    match (*message, *earlier) {
+        (
+            Message::Accepted { ballot, upto, epoch },
+            Message::Accepted { ballot: same, upto: before, epoch: bound },
+        ) => ballot == same && upto >= before && epoch >= bound,
+        _ => false,
+    }
+}
+
+/// Approximate size of an entry in a message.
+pub(crate) fn payload_bytes(entry: &Entry) -> usize {
+    let each = |operation: &Operation| match operation {
+        Operation::Put { key, image } => key.len() + image.len(),
+        Operation::Delete { key } => key.len(),
+    };
+    64 + entry.note.len() + entry.operations.iter().map(each).sum::<usize>()
+}
+
+pub(super) fn plain(message: Message) -> Body {
+    Body::Consensus { message, votes: Vec::new(), entries: Vec::new(), end: 0, members: None }
+}
+
+fn carrying(message: &Message, after: Anchor, entries: Vec<Entry>, end: u128) -> Body {
+    let message = match *message {
+        Message::Accept { ballot, generation, chosen, .. } => {
+            Message::Accept { ballot, generation, after, chosen }
+        }
+        Message::Entries { ballot, .. } => Message::Entries { ballot, after },
+        other => other,
+    };
+    Body::Consensus { message, votes: Vec::new(), entries, end, members: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::Ballot;
+
+    #[test]
+    fn only_an_acknowledgement_that_says_no_less_takes_the_place_of_another() {
+        let ballot = |round| Ballot { round, replica: 1 };
+        let accepted =
+            |round, upto, epoch| Message::Accepted { ballot: ballot(round), upto: Slot(upto), epoch };
+        let earlier = accepted(2, 5, 3);
+        for (message, expected) in [
+            (accepted(2, 5, 3), true),
+            (accepted(2, 9, 4), true),
+            (accepted(2, 4, 3), false),
+            (accepted(2, 9, 0), false),
+            (accepted(3, 9, 3), false),
+            (Message::Behind { ballot: ballot(2), chosen: Slot(9) }, false),
+        ] {
+            assert_eq!(says_all_of(&message, &earlier), expected, "{message:?}");
+        }
+        let probe = Message::Probe { ballot: ballot(2) };
+        assert!(!says_all_of(&probe, &probe), "everything else is said each time");
+    }
+}

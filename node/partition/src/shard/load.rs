@@ -1,0 +1,152 @@
+//! What a shard holds and does, for whoever spreads partitions over shards.
+
+use crate::hub::roster::{Ids, LedNews, Roster};
+use crate::partition::Partition;
+use crate::shard::{Inner, Shard};
+use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
+use evenkeel_model::{Ballot, PartitionId};
+use evenkeel_storage::space::CacheCounts;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::rc::Rc;
+
+/// How much of the disk a shard takes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskUse {
+    /// Bytes of its log, and of the pages of its trees.
+    pub used_bytes: u64,
+    /// Bytes of its page file that are free for trees.
+    pub spare_bytes: u64,
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// The version of the members of its group, as far as this one knows. It rises with each change.
+    pub fn members_version(&self) -> u32 {
+        self.group.borrow().replica.configuration().version
+    }
+
+    /// The greatest ballot that this member has promised: its own while it leads.
+    pub fn ballot(&self) -> Ballot {
+        self.group.borrow().replica.promised()
+    }
+}
+
+impl<D: Disk, R: Runtime> Inner<D, R> {
+    /// Takes in a partition, in the place of what is here under its id.
+    pub fn enter(&self, partition: Rc<Partition<D, R>>) {
+        let id = partition.row().id;
+        self.leave(id);
+        partition.enter();
+        if partition.reign().is_some() && partition.group.borrow().kept.needs_tending() {
+            self.hub.errands.add(id);
+        }
+        self.partitions.borrow_mut().insert(id, partition);
+    }
+
+    /// Lets go of a partition.
+    pub fn leave(&self, id: PartitionId) -> Option<Rc<Partition<D, R>>> {
+        let gone = self.partitions.borrow_mut().remove(&id);
+        gone.iter().for_each(|partition| partition.leave());
+        gone
+    }
+
+    /// The partitions on a list of the roster, for a walk during which that may change.
+    pub fn listed(&self, list: impl Fn(&Roster) -> &Ids) -> Vec<Rc<Partition<D, R>>> {
+        let (roster, partitions) = (self.hub.roster.borrow(), self.partitions.borrow());
+        list(&roster).iter().filter_map(|id| partitions.get(id).cloned()).collect()
+    }
+}
+
+impl<D: Disk, R: Runtime> Shard<D, R> {
+    /// How many partitions have a copy here, and not only the recent log.
+    pub fn copy_count(&self) -> usize {
+        self.core.hub.roster.borrow().copies
+    }
+
+    /// How many are led from here.
+    pub fn leader_count(&self) -> usize {
+        self.core.hub.roster.borrow().led.len()
+    }
+
+    /// How many other cores are sick, as far as this one can tell: log replicas stand in for their members.
+    pub fn sick_count(&self) -> usize {
+        let hub = &self.core.hub;
+        // No silence is that long.
+        hub.pulses.borrow().failing(u64::MAX, hub.now()).len()
+    }
+
+    /// Whether this core is sick itself, and hands over what it leads.
+    pub fn is_sick(&self) -> bool {
+        self.core.hub.is_sick(None)
+    }
+
+    /// How many have damaged content here.
+    pub fn damaged_count(&self) -> usize {
+        self.core.hub.roster.borrow().damaged.len()
+    }
+
+    /// Whether some partition has a leader that can answer, here or elsewhere, as far as its member knows.
+    pub fn is_any_led(&self) -> bool {
+        let is_one_calm = {
+            let roster = self.core.hub.roster.borrow();
+            roster.restless.len() < roster.here.len()
+        };
+        is_one_calm || self.core.listed(|roster| &roster.restless).iter().any(|partition| partition.is_led())
+    }
+
+    /// The partitions that are led from here, by id.
+    pub fn led(&self) -> Vec<Rc<Partition<D, R>>> {
+        self.core.listed(|roster| &roster.led)
+    }
+
+    /// Some of them: those behind this one by id, or from the first one on, but not more than so many.
+    pub fn led_in_turn(&self, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
+        self.in_turn_of(&self.core.hub.roster.borrow().led, after, most)
+    }
+
+    /// The partitions here behind this one by id, or from the first one on, but not more than so many.
+    pub fn in_turn(&self, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
+        self.in_turn_of(&self.core.hub.roster.borrow().here, after, most)
+    }
+
+    fn in_turn_of(&self, ids: &Ids, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
+        let next = ids.range((after.map_or(Unbounded, Excluded), Unbounded)).take(most);
+        let partitions = self.core.partitions.borrow();
+        next.filter_map(|id| partitions.get(id).cloned()).collect()
+    }
+
+    /// A partition, if it is led from here.
+    pub fn led_one(&self, id: PartitionId) -> Option<Rc<Partition<D, R>>> {
+        self.core.partitions.borrow().get(&id).filter(|partition| partition.reign().is_some()).cloned()
+    }
+
+    /// Tells from now on which partitions are led from here, and what changes about that.
+    pub fn led_news(&self) -> LedNews {
+        self.core.hub.roster.borrow_mut().listen()
+    }
+
+    /// How many requests for items partitions have taken here since the start.
+    pub fn request_count(&self) -> u64 {
+        self.core.hub.requests.get()
+    }
+
+    /// What the memory for pages of trees has done and holds.
+    pub fn cache_counts(&self) -> CacheCounts {
+        self.core.engine.pages().cache_counts()
+    }
+
+    /// Whether a copy has found no room here lately, and none has since.
+    pub fn lacks_room(&self) -> bool {
+        let hub = &self.core.hub;
+        hub.pace.is_full(hub.runtime.now_ns())
+    }
+
+    /// How much of the disk is taken.
+    pub fn disk_use(&self) -> DiskUse {
+        let (pages, log) = (self.core.engine.pages().used(), self.core.engine.statistics());
+        let taken = pages.used_blocks + pages.pending_blocks + pages.pinned_blocks;
+        DiskUse {
+            used_bytes: taken * BLOCK_BYTES as u64 + log.wal_bytes,
+            spare_bytes: pages.free_blocks * BLOCK_BYTES as u64,
+        }
+    }
+}

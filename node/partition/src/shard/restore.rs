@@ -1,0 +1,242 @@
+//! Groups that begin with content, which comes from an archive.
+//!
+//! ```text
+//! order ── items go into pages ── a flip makes them a partition ── a member is here
+//!             └── dropped meanwhile: nothing is left                └── dropped: as any other
+//! ```
+//!
+//! Such a partition is never made empty, whoever asks for that: its generation says that it has content. Either one member
+//! founds the group alone, or two of three founders begin like this, each by itself. Later members copy the content, and so
+//! does the third founder. If the archive has gone on meanwhile, one of the two begins at a later slot of the same log, and
+//! the other one catches up.
+
+use crate::error::{CreateError, RowFault};
+use crate::format::features::Kept;
+use crate::format::membership::{Charter, Membership};
+use crate::mistakes;
+use crate::replication::state_of;
+use crate::sessions::Sessions;
+use crate::shard::recovery::parse_row;
+use crate::shard::{Inner, Shard};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, loaders};
+use evenkeel_model::{Ballot, Generation, PartitionId, Seat, Timestamp};
+use evenkeel_paxos::{MEMBERS_MAX, Member, MemberId};
+use evenkeel_storage::engine::Content;
+use evenkeel_storage::{
+    KeyAndImage, LoadError, NewPartition, PartitionError, Position, RecoveredPartition, Refused, WalFailed,
+};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+/// Pause before a flip that failed is tried again.
+const FLIP_AGAIN_AFTER: Duration = Duration::from_millis(300);
+
+/// Groups that are being founded here.
+pub(crate) type Foundings = RefCell<BTreeMap<PartitionId, Founding>>;
+
+/// One of them.
+pub(crate) struct Founding {
+    member: MemberId,
+    /// The partition is to be dropped.
+    is_given_up: bool,
+    loader: Option<Waker>,
+    /// Tasks that wait for the end of it.
+    waiting: Vec<Waker>,
+}
+
+/// A group is being founded while this exists.
+struct UnderWay<D: Disk, R: Runtime> {
+    core: Rc<Inner<D, R>>,
+    id: PartitionId,
+}
+
+impl<D: Disk, R: Runtime> Drop for UnderWay<D, R> {
+    fn drop(&mut self) {
+        let over = self.core.foundings.borrow_mut().remove(&self.id);
+        over.into_iter().flat_map(|founding| founding.waiting).for_each(Waker::wake);
+    }
+}
+
+/// What the first member begins with, besides its items.
+struct Beginning {
+    id: PartitionId,
+    charter: Charter,
+    base: Position,
+    time: Timestamp,
+}
+
+impl<D: Disk, R: Runtime> Shard<D, R> {
+    /// Makes a founder of a new group, with the items that `next` yields in rising order, as of `base`; `time` is the
+    /// greatest timestamp up to there. Durable when it returns. If it is here already, or what splits have made of it, that
+    /// is left as it is. An order to drop the partition meanwhile ends this.
+    ///
+    /// If items cannot be had, `next` must not say that there are no more: drop the future then, and nothing is left.
+    ///
+    /// # Errors
+    /// See [`CreateError`]. It is [`Refused::Busy`] if the partition is being made already.
+    pub async fn begin_with_content(
+        &self,
+        stored_row: &[u8],
+        base: Position,
+        time: Timestamp,
+        next: impl AsyncFnMut() -> Option<KeyAndImage>,
+    ) -> Result<(), CreateError> {
+        let row =
+            parse_row(stored_row).map_err(|fault| CreateError::from((PartitionId::default(), fault)))?;
+        let (id, generation) = (row.id, row.generation);
+        let member = self.core.founder(&row).map_err(|fault| CreateError::from((id, fault)))?;
+        if self.core.is_here(&row, member)? || self.core.is_outlived(&row) {
+            return Ok(());
+        }
+        if self.core.may_have_had(id, generation) {
+            return Err(CreateError::Forgotten { partition: id, member: member.id });
+        }
+        let under_way = self.core.begin_founding(id, member.id)?;
+        let loading = self.core.engine.load_content(id, next);
+        let Some(content) = self.core.unless_given_up(id, loading).await else {
+            return Err(PartitionError::Unknown { id, generation }.into());
+        };
+        let content = content?;
+        let charter =
+            Charter { member, founders: Membership::first(&row.founders), row: stored_row.to_vec() };
+        // From here on it is done to the end, whoever still waits: a flip cannot be called back.
+        let closed = PartitionError::from(WalFailed::Closed);
+        let ended: Rc<Cell<Result<(), CreateError>>> = Rc::new(Cell::new(Err(closed.into())));
+        let told = ended.clone();
+        self.core.hub.runtime.spawn(async move {
+            let beginning = Beginning { id, charter, base, time };
+            told.set(under_way.core.found(beginning, generation, content).await);
+            drop(under_way);
+        });
+        self.core.until_founded(id).await;
+        ended.replace(Ok(()))
+    }
+}
+
+impl<D: Disk, R: Runtime> Inner<D, R> {
+    /// The founder here of a group that begins with content.
+    fn founder(&self, row: &PartitionRow) -> Result<Member, RowFault> {
+        let fault = |what: &str| RowFault(what.to_owned());
+        if row.generation != Generation::WITH_CONTENT {
+            return Err(fault("its generation takes no initial data"));
+        }
+        if ![1, MEMBERS_MAX].contains(&row.founders.len()) {
+            return Err(fault("a group must start with one or three members"));
+        }
+        let own = loaders(&row.founders).iter().find(|founder| founder.place == self.hub.config.place);
+        own.map(|founder| (*founder).into())
+            .ok_or_else(|| fault("its initial data is assigned to other cores"))
+    }
+
+    /// Whether a member of this partition may have been here before, and may have been replaced since. Its group needs no
+    /// second beginning.
+    fn may_have_had(&self, id: PartitionId, generation: Generation) -> bool {
+        self.engine.is_forgetful()
+            || self.broken.borrow().contains_key(&id)
+            || self.dropped.borrow().contains(&(id, generation))
+    }
+
+    /// Whether a member that is to be made must begin with content.
+    pub fn needs_content(&self, row: &PartitionRow, founders: &[Seat], member: Member) -> bool {
+        let is_loader = loaders(founders).iter().any(|founder| founder.member == member.id);
+        let begins_with_it = row.generation == Generation::WITH_CONTENT && row.parent.is_none();
+        begins_with_it && is_loader && !self.hub.runtime.errs(mistakes::MADE_EMPTY)
+    }
+
+    fn begin_founding(
+        self: &Rc<Self>,
+        id: PartitionId,
+        member: MemberId,
+    ) -> Result<UnderWay<D, R>, CreateError> {
+        let mut foundings = self.foundings.borrow_mut();
+        if foundings.contains_key(&id) {
+            return Err(PartitionError::from(Refused::Busy).into());
+        }
+        let (is_given_up, loader, waiting) = Default::default();
+        foundings.insert(id, Founding { member, is_given_up, loader, waiting });
+        Ok(UnderWay { core: self.clone(), id })
+    }
+
+    /// The result of a part of a founding, unless that is given up before.
+    async fn unless_given_up<T>(&self, id: PartitionId, part: impl Future<Output = T>) -> Option<T> {
+        let mut part = pin!(part);
+        poll_fn(|context| {
+            match self.foundings.borrow_mut().get_mut(&id) {
+                Some(founding) if !founding.is_given_up => founding.loader = Some(context.waker().clone()),
+                _ => return Poll::Ready(None),
+            }
+            part.as_mut().poll(context).map(Some)
+        })
+        .await
+    }
+
+    /// Makes a partition of its first content, and takes its member up.
+    async fn found(
+        &self,
+        beginning: Beginning,
+        generation: Generation,
+        content: Content<D, R>,
+    ) -> Result<(), CreateError> {
+        let Beginning { id, charter, base, time } = beginning;
+        let (sessions, settings, kept) = (Sessions::default(), PartitionSettings::default(), Kept::default());
+        let (meta, state) = (charter.encode(), state_of(&charter.founders, &sessions, &settings, &kept));
+        let promised = Ballot::default();
+        let new =
+            NewPartition { id, generation, meta: &meta, state: &state, base, timestamp: time, promised };
+        let mut made = self.engine.create_loaded(new, content).await;
+        while let Err(LoadError::NotDurable { .. }) = made
+            && self.engine.log_failure().is_none()
+        {
+            self.hub.runtime.sleep(FLIP_AGAIN_AFTER).await;
+            made = self.engine.flip().await.map_err(|reason| LoadError::NotDurable { id, reason });
+        }
+        made?;
+        let found = RecoveredPartition {
+            id,
+            generation,
+            meta,
+            last_slot: base.slot,
+            last_timestamp: time,
+            applied: base,
+            begun: Some(state.to_vec()),
+            ..RecoveredPartition::default()
+        };
+        let partition = self.take_up(&found, false).map_err(|fault| CreateError::from((id, fault)))?;
+        self.enter(partition);
+        Ok(())
+    }
+
+    /// Gives up the founding of a group, if one is under way and that is the member to be dropped; resolves once nothing of
+    /// it is left, or its member is here.
+    pub async fn give_up_founding(&self, id: PartitionId, is_meant: impl Fn(Option<MemberId>) -> bool) {
+        {
+            let mut foundings = self.foundings.borrow_mut();
+            let Some(founding) = foundings.get_mut(&id).filter(|one| is_meant(Some(one.member))) else {
+                return;
+            };
+            founding.is_given_up = true;
+            founding.loader.take().into_iter().for_each(Waker::wake);
+        }
+        self.until_founded(id).await;
+        // An order to make it may come late.
+        self.note_drop(id, Generation::WITH_CONTENT);
+    }
+
+    /// Resolves when no founding of this group is under way.
+    async fn until_founded(&self, id: PartitionId) {
+        poll_fn(|context| match self.foundings.borrow_mut().get_mut(&id) {
+            Some(founding) => {
+                founding.waiting.push(context.waker().clone());
+                Poll::Pending
+            }
+            None => Poll::Ready(()),
+        })
+        .await;
+    }
+}

@@ -1,0 +1,368 @@
+//! Copying a partition's content from another member, when this one is too far behind or its own content is damaged.
+//!
+//! The receiver requests pieces in order, repeats a request after a timeout, and announces a window within which the
+//! sender may send ahead (`snapshot.rs`). Each piece goes into free pages at once, so a
+//! copy takes hardly any memory and no log, whatever its size. The last piece brings members, outcomes, settings and duties.
+//! Then this member is paused until the content is durably in place, and only then is consensus told: a crash leaves
+//! either the old content or the whole copy.
+//!
+//! A member whose content is damaged already has the log that goes with the copy, and more of it arrives meanwhile. It
+//! accepts those entries and *rests*: it applies nothing until the copy is in place, because content never goes back.
+//! It stops resting if it comes to lead.
+//!
+//! If the disk has no room for the copy, the member takes note of that. A new one is then made on another node.
+//!
+//! This module knows nothing of how the other member stores its content.
+
+use crate::format::features::Kept;
+use crate::format::membership::Membership;
+use crate::health::Job;
+use crate::hub::CopyShare;
+use crate::message::{Body, Piece, SnapshotEnd};
+use crate::partition::Partition;
+use crate::replication::journal::Writes;
+use crate::replication::{Group, position, read_state};
+use crate::sessions::Sessions;
+use crate::snapshot::{WINDOW_ANNOUNCEMENT, WINDOW_PIECES_MAX};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::PartitionSettings;
+use evenkeel_paxos::{Anchor, Input, MemberId, Standing, Time};
+use evenkeel_storage::space::SpaceError;
+use evenkeel_storage::{CheckpointError, Installed, KeyAndImage, LoadError, Operation, Prepared, attributed};
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
+use std::future::poll_fn;
+use std::rc::{Rc, Weak};
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+/// How long a piece is waited for before it is asked for again.
+const PIECE_PATIENCE: Duration = Duration::from_millis(300);
+/// How often a piece is asked for before the copy is given up. Consensus will ask for a copy again.
+const PIECE_ATTEMPTS: u32 = 10;
+/// The same while the sender is known to keep the transfer open, so that a short outage does not restart it.
+const PIECE_ATTEMPTS_CONFIRMED: u32 = 100;
+/// Pause before a failed flip is tried again.
+const FLIP_AGAIN_AFTER: Duration = Duration::from_millis(300);
+
+/// A copy under way.
+pub(crate) struct Fetch {
+    from: MemberId,
+    base: Option<Anchor>,
+    number: u64,
+    after: Option<Rc<[u8]>>,
+    /// Pieces from `number` on.
+    arrived: BTreeMap<u64, Piece>,
+    /// Whether the latest `Begin` came from the sender and asked for no more than this snapshot.
+    is_confirmed: bool,
+    waker: Option<Waker>,
+    /// Nothing more will come.
+    is_given_up: bool,
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Begins to copy the content that consensus lacks, from the member it names, or from a whole one if that is
+    /// damaged or keeps only the log.
+    pub(crate) fn fetch_snapshot(&self, group: &Group, from: MemberId, base: Anchor) {
+        if let Some(fetch) = self.fetching.borrow_mut().as_mut() {
+            fetch.is_confirmed = fetch.from == from && fetch.base.is_some_and(|own| base.slot <= own.slot);
+        }
+        let named = Some(from).filter(|&from| group.may_have_tree(from));
+        if let Some(from) = self.source(group, named).or(named) {
+            self.begin_copy(from);
+        }
+    }
+
+    /// Begins to replace damaged content by a copy, if any member has one to give.
+    pub(crate) fn copy_again(&self) {
+        let from = {
+            let group = self.group.borrow();
+            let Standing::Follower(leader) = group.replica.standing() else { return };
+            self.source(&group, leader)
+        };
+        if from.is_some_and(|from| self.begin_copy(from)) {
+            self.life.rest();
+        }
+    }
+
+    /// Begins to copy the content from a member. Does nothing if a copy is under way already, or if this core makes too
+    /// many; the caller has to ask again then.
+    fn begin_copy(&self, from: MemberId) -> bool {
+        let mut fetching = self.fetching.borrow_mut();
+        if fetching.is_some() {
+            return false;
+        }
+        let Some(share) = self.hub.begin_copy() else { return false };
+        let (base, number, after, arrived, waker) = Default::default();
+        *fetching = Some(Fetch {
+            from,
+            base,
+            number,
+            after,
+            arrived,
+            waker,
+            is_confirmed: false,
+            is_given_up: false,
+        });
+        let (this, runtime) = (Rc::downgrade(&self.this()), self.hub.runtime.clone());
+        self.hub.runtime.spawn(attributed(self.row().id, copy(this, runtime, share)));
+        true
+    }
+
+    /// Gives up a copy from this member, if one is under way.
+    pub(crate) fn give_up_copy_of(&self, from: MemberId) {
+        if let Some(fetch) = self.fetching.borrow_mut().as_mut().filter(|fetch| fetch.from == from) {
+            fetch.is_given_up = true;
+            fetch.waker.take().into_iter().for_each(Waker::wake);
+        }
+    }
+
+    /// Asks for the next piece, unless the copy is over.
+    fn ask_for_piece(&self) {
+        let fetching = self.fetching.borrow();
+        let Some(Fetch { from, base, number, after, .. }) = fetching.as_ref() else { return };
+        let base = base.map(|base| base.slot);
+        let body = Body::PieceWanted { base, number: *number, after: after.clone() };
+        self.send_body(&self.group.borrow(), *from, body);
+        if base.is_some() {
+            let (base, number) = (Some(WINDOW_ANNOUNCEMENT), self.hub.copy_window_bytes());
+            self.send_body(&self.group.borrow(), *from, Body::PieceWanted { base, number, after: None });
+        }
+    }
+
+    /// Takes a piece in, if it is within the window.
+    pub(crate) fn take_piece(&self, from: MemberId, piece: Piece) {
+        let mut fetching = self.fetching.borrow_mut();
+        let Some(fetch) = fetching.as_mut() else { return };
+        let window = fetch.number..fetch.number + WINDOW_PIECES_MAX as u64;
+        let is_expected = match fetch.base {
+            Some(base) => base == piece.base && window.contains(&piece.number),
+            None => piece.number == 0,
+        };
+        if fetch.from == from && is_expected {
+            // If the first request was repeated, the sender has only the later snapshot.
+            fetch.arrived.insert(piece.number, piece);
+            if let Some(waker) = fetch.waker.take() {
+                waker.wake();
+            }
+        }
+    }
+
+    /// The piece that has arrived, if the copy is still useful. From now on the next one may be asked for.
+    fn use_piece(&self) -> Option<Piece> {
+        let mut fetching = self.fetching.borrow_mut();
+        let fetch = fetching.as_mut()?;
+        let piece = fetch.arrived.remove(&fetch.number)?;
+        if !self.is_of_use(piece.base) {
+            return None;
+        }
+        fetch.base = Some(piece.base);
+        fetch.number += 1;
+        fetch.after = piece.items.last().map(|item| match item {
+            Operation::Put { key, .. } | Operation::Delete { key } => key.clone(),
+        });
+        Some(piece)
+    }
+
+    /// Whether a copy as of `base` is still useful here.
+    fn is_of_use(&self, base: Anchor) -> bool {
+        let group = self.group.borrow();
+        let is_ahead = match self.life.rests() {
+            true => base.slot >= self.applied(),
+            false => base.slot > group.replica.chosen().slot && base.slot > self.applied(),
+        };
+        is_ahead && !group.leads() && !self.life.is_over()
+    }
+
+    /// Puts the content in its place. From now on consensus is told nothing.
+    fn put_in_place(&self, copied: &Copied, prepared: Prepared<D, R>) -> Option<Installed<D, R>> {
+        if !self.is_of_use(copied.base) {
+            return None;
+        }
+        let installed = prepared.install(position(copied.base), copied.end.timestamp).ok()?;
+        self.group.borrow_mut().pause();
+        self.noted.lose();
+        // Reads see it from now on.
+        self.set_applied(copied.base.slot);
+        Some(installed)
+    }
+
+    /// Whether the disk had no room for the content that this member has to copy.
+    pub fn lacks_room(&self) -> bool {
+        self.life.lacks_room()
+    }
+
+    /// Records the outcome of a transfer, so that repeated failures show in `evenkeel status`.
+    fn record_transfer(&self, result: Result<(), &dyn Display>) {
+        self.hub.health.record(Job::Snapshot, self.row().id, &result);
+    }
+
+    /// Takes note of whether there was room for a copy that has ended.
+    fn note_room(&self, found_room: bool) {
+        self.life.set_lacks_room(!found_room);
+        self.hub.pace.note_end(found_room, self.hub.runtime.now_ns());
+    }
+
+    /// The content is durably in place: consensus is told so, unless it knows more already, and is told what has become
+    /// durable meanwhile.
+    fn go_on(&self, copied: Copied) {
+        let Copied { base, end, membership, sessions, settings, kept } = copied;
+        self.note_room(true);
+        self.record_transfer(Ok(()));
+        self.hub.snapshots_installed.update(|count| count + 1);
+        let (deferred, is_news) = {
+            let mut group = self.group.borrow_mut();
+            let group = &mut *group;
+            group.places.learn_all(&self.hub, &membership);
+            let own = group.replica.member().id;
+            if group.places.is_damaged(own, self.hub.now()) {
+                group.places.note_damage(own, Time::default());
+                self.hub.mended.set(self.hub.mended.get() + 1);
+            }
+            let is_news = base.slot > group.replica.chosen().slot;
+            if is_news {
+                group.set_installed(end);
+            } else {
+                (group.sessions, group.settings, group.kept) = (sessions, settings, kept);
+                self.observe(end.timestamp);
+            }
+            (group.resume(), is_news)
+        };
+        if is_news {
+            self.tell(Input::Installed { base, configuration: membership.configuration });
+        }
+        if let Some(token) = deferred {
+            self.persisted(token);
+        }
+        self.tell(Input::Liveness);
+    }
+}
+
+/// What the last piece of a copy says.
+struct Copied {
+    base: Anchor,
+    end: SnapshotEnd,
+    membership: Membership,
+    sessions: Sessions,
+    settings: PartitionSettings,
+    kept: Kept,
+}
+
+/// The items of a copy, as they come.
+struct Source<D: Disk, R: Runtime> {
+    partition: Weak<Partition<D, R>>,
+    runtime: R,
+    items: VecDeque<KeyAndImage>,
+    /// Set once the last piece is here; nothing if the copy was given up.
+    copied: Option<Copied>,
+}
+
+impl<D: Disk, R: Runtime> Source<D, R> {
+    async fn next(&mut self) -> Option<KeyAndImage> {
+        while self.items.is_empty() && self.copied.is_none() {
+            let Piece { base, items, last, .. } = self.piece().await?;
+            self.items = items.into_iter().map(put).collect::<Option<_>>()?;
+            if let Some(end) = last {
+                let (membership, sessions, settings, kept) = read_state(&end.state)?;
+                self.copied = Some(Copied { base, end, membership, sessions, settings, kept });
+            }
+        }
+        self.items.pop_front()
+    }
+
+    /// Waits for the piece that was asked for.
+    async fn piece(&self) -> Option<Piece> {
+        for attempt in 1..=PIECE_ATTEMPTS_CONFIRMED {
+            if arrived(&self.partition, &self.runtime).await {
+                let piece = self.partition.upgrade()?.use_piece()?;
+                if piece.last.is_none() {
+                    let hub = self.partition.upgrade()?.hub.clone();
+                    hub.pace.turn(&self.runtime).await;
+                    self.partition.upgrade()?.ask_for_piece();
+                }
+                return Some(piece);
+            }
+            let this = self.partition.upgrade()?;
+            let is_confirmed = this.fetching.borrow().as_ref()?.is_confirmed && !this.life.is_over();
+            if attempt >= PIECE_ATTEMPTS && !is_confirmed {
+                break;
+            }
+            this.ask_for_piece();
+        }
+        self.partition.upgrade()?.record_transfer(Err(&"the sending replica does not answer"));
+        None
+    }
+}
+
+/// Copies the content, or gives up.
+async fn copy<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R, share: CopyShare<R>) {
+    copy_content(&partition, runtime).await;
+    drop(share);
+    if let Some(this) = partition.upgrade() {
+        *this.fetching.borrow_mut() = None;
+        this.end_rest(&mut this.group.borrow_mut());
+    }
+}
+
+async fn copy_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtime: R) -> Option<()> {
+    let (engine, id) = {
+        let this = partition.upgrade()?;
+        this.ask_for_piece();
+        (this.engine.clone(), this.row().id)
+    };
+    let (items, copied) = (VecDeque::new(), None);
+    let mut source = Source { partition: partition.clone(), runtime: runtime.clone(), items, copied };
+    let loaded = engine.load_content(id, async || source.next().await).await;
+    let content = loaded.inspect_err(|fault| note_fault(partition, fault)).ok()?;
+    let copied = source.copied?;
+    let prepared = engine.prepare(id, content, &copied.end.state).await.map_err(LoadError::from);
+    let prepared = prepared.inspect_err(|fault| note_fault(partition, fault)).ok()?;
+    let installed = partition.upgrade()?.put_in_place(&copied, prepared)?;
+    while let Err(error) = installed.until_durable().await {
+        let this = partition.upgrade()?;
+        this.record_transfer(Err(&error));
+        if let Some(reason) = engine.log_failure() {
+            this.halt_because(&reason);
+            return None;
+        }
+        drop(this);
+        runtime.sleep(FLIP_AGAIN_AFTER).await;
+    }
+    // Before the partition may be checkpointed again.
+    partition.upgrade()?.go_on(copied);
+    drop(installed);
+    Some(())
+}
+
+/// Records a failed transfer, and whether the disk was full.
+fn note_fault<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, fault: &LoadError) {
+    let Some(this) = partition.upgrade() else { return };
+    this.record_transfer(Err(fault));
+    if let LoadError::Checkpoint(CheckpointError::Space(SpaceError::Full { .. })) = fault {
+        this.note_room(false);
+    }
+}
+
+fn put(operation: Operation) -> Option<KeyAndImage> {
+    match operation {
+        Operation::Put { key, image } => Some((key, image)),
+        Operation::Delete { .. } => None,
+    }
+}
+
+/// Waits for a piece, or until it is time to ask again; returns whether one has come.
+async fn arrived<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtime: &R) -> bool {
+    let arrived = poll_fn(|context| {
+        let Some(this) = partition.upgrade() else { return Poll::Ready(false) };
+        let mut fetching = this.fetching.borrow_mut();
+        match fetching.as_mut() {
+            Some(fetch) if !fetch.arrived.contains_key(&fetch.number) && !fetch.is_given_up => {
+                fetch.waker = Some(context.waker().clone());
+                Poll::Pending
+            }
+            Some(_) => Poll::Ready(true),
+            None => Poll::Ready(false),
+        }
+    });
+    runtime.within(PIECE_PATIENCE, arrived).await.unwrap_or(false)
+}

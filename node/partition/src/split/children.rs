@@ -1,0 +1,257 @@
+//! The halves of a partition that is split begin on the cores of its members, in the turn in which each of these learns
+//! that the split is chosen.
+//!
+//! ```text
+//! leader    proposes the last entry ── it is chosen ── stops ── halves begin ── stands for election in both
+//! others    write it ── hear that it is chosen, or of a half ── stop ── halves begin ── wait for a leader
+//! ```
+//!
+//! Nobody can hear that the entry is chosen before the leader has stopped, or its lease has run out. So no lease of the
+//! partition is in use when a half gets its first leader, and the halves begin with no promise and no binding, under
+//! new numbers. They go on with the outcomes of writes, the settings and the clock, and with the slots of the log.
+//!
+//! On the disk both share what is still whole. A shard cuts it in the background.
+
+use crate::error::CreateError;
+use crate::format::membership::{Charter, Membership};
+use crate::health::Job;
+use crate::mistakes;
+use crate::partition::Partition;
+use crate::sessions::Sessions;
+use crate::shard::recovery::Described;
+use crate::shard::{Inner, Shard};
+use crate::split::Half;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{Generation, PartitionId, Seat, Timestamp};
+use evenkeel_paxos::Member;
+use evenkeel_storage::{Child, Engine, PartitionError, RecoveredPartition, Uncut};
+use std::rc::{Rc, Weak};
+
+/// A member that has not got the last entry of its log by now does not get it any more: the others have stopped.
+const MISSED_AFTER_NS: u64 = 5_000_000_000;
+/// Pause before halves that the log has no room for are begun again.
+const AGAIN_AFTER_NS: u64 = 5_000_000;
+
+impl<D: Disk, R: Runtime> Shard<D, R> {
+    /// The partitions here that a split has made of this one, in the order of their keys. Those that were split again
+    /// are not among them, nor is what has come of them.
+    pub fn heirs(&self, parent: PartitionId) -> Vec<Rc<Partition<D, R>>> {
+        let ids = self.core.hub.families.borrow().heirs(parent);
+        let partitions = self.core.partitions.borrow();
+        let here = ids.iter().filter_map(|id| partitions.get(id));
+        let mut heirs: Vec<_> = here.filter(|partition| !partition.is_closed()).cloned().collect();
+        heirs.sort_by(|one, other| one.row().lower.cmp(&other.row().lower));
+        heirs
+    }
+
+    /// The member here that answers for a key of a partition: one of that partition or, if it was split, of the half that
+    /// owns the key.
+    pub fn owner(&self, id: PartitionId, generation: Generation, key: &[u8]) -> Option<Rc<Partition<D, R>>> {
+        let heir = || self.heirs(id).into_iter().find(|heir| heir.row().owns(key));
+        self.serving(id, generation).or_else(heir)
+    }
+
+    /// Prepares the core for a member of a partition that comes from another one. If the half is known here, it begins.
+    /// If the other partition is here without that very split, it has missed it: the entry may still come, and after a
+    /// while the copy is given up. The quorum that chose the split was another one, so nothing is lost.
+    ///
+    /// # Errors
+    /// [`CreateError::Present`]: the other partition has to stay for now. [`CreateError::Forgotten`]: it has lost
+    /// records, and nobody knows whether the half was here.
+    pub(crate) async fn make_way(
+        &self,
+        row: &PartitionRow,
+        founders: &[Seat],
+        member: Member,
+    ) -> Result<(), CreateError> {
+        let Some(parent) = row.parent.filter(|_| self.core.partition(row.id, row.generation).is_none())
+        else {
+            return Ok(());
+        };
+        let is_founder = founders.iter().any(|founder| founder.member == member.id);
+        if is_founder && self.core.broken.borrow().contains_key(&parent) {
+            return Err(CreateError::Forgotten { partition: row.id, member: member.id });
+        }
+        let present = self.core.partitions.borrow().get(&parent).cloned();
+        let Some(present) = present else { return Ok(()) };
+        let names_it = |halves: [(PartitionId, Generation); 2]| halves.contains(&(row.id, row.generation));
+        let since = present.life.miss_split(self.core.hub.now());
+        // A damaged copy is not worth the wait, and keeps the log from being trimmed.
+        let may_come = !present.is_damaged() && self.core.hub.now() < since.after(MISSED_AFTER_NS);
+        // The only copy is never given up.
+        if may_come || founders.len() == 1 || present.halves_in_log().is_some_and(names_it) {
+            let (here, asked) = (present.member(), member.id);
+            return Err(CreateError::Present { partition: parent, here, asked });
+        }
+        self.drop_partition(parent, present.row().generation, None).await
+    }
+
+    /// How often a partition here was split, since the start.
+    pub fn split_count(&self) -> u64 {
+        self.core.hub.splits.get()
+    }
+}
+
+impl<D: Disk, R: Runtime> Inner<D, R> {
+    /// The partition, if it is here under this generation. A half may begin because somebody asks for it.
+    pub fn partition(&self, id: PartitionId, generation: Generation) -> Option<Rc<Partition<D, R>>> {
+        match self.present(id, generation) {
+            Some(present) if present.is_split() => self.part(&present),
+            None => self.hear_of_half(id, generation),
+            present => return present,
+        }
+        self.present(id, generation)
+    }
+
+    /// Somebody speaks of a partition that is not here. If the log of another one ends with the split that makes it, the
+    /// split is chosen: nobody knows of a half before.
+    fn hear_of_half(&self, id: PartitionId, generation: Generation) {
+        let parent = self.hub.families.borrow().parent(id);
+        let parent = parent.and_then(|parent| self.partitions.borrow().get(&parent).cloned());
+        let Some(parent) = parent.filter(|parent| !parent.is_closed()) else { return };
+        if parent.halves_in_log().is_some_and(|halves| halves.contains(&(id, generation))) {
+            parent.hear_of_half();
+        }
+        if parent.is_split() {
+            self.part(&parent);
+        }
+    }
+
+    /// The generation under which a partition is here, whole or not.
+    pub fn generation(&self, id: PartitionId) -> Option<Generation> {
+        let whole = self.partitions.borrow().get(&id).map(|partition| partition.row().generation);
+        whole.or_else(|| self.broken.borrow().get(&id).map(|broken| broken.copy().generation))
+    }
+
+    /// Whether something is here that splits have made of this partition. An order to make it comes late then, and
+    /// must not bring it back without its items.
+    pub fn is_outlived(&self, row: &PartitionRow) -> bool {
+        let comes_of_it = |here: &PartitionRow| here.table == row.table && row.owns(&here.lower);
+        // Ids grow from parent to child.
+        let (later, partitions) = (self.hub.families.borrow().heirs_from(row.id), self.partitions.borrow());
+        later.iter().filter_map(|id| partitions.get(id)).any(|here| comes_of_it(here.row()))
+    }
+
+    fn present(&self, id: PartitionId, generation: Generation) -> Option<Rc<Partition<D, R>>> {
+        let partitions = self.partitions.borrow();
+        partitions.get(&id).filter(|partition| partition.row().generation == generation).cloned()
+    }
+
+    /// Takes a partition in, or its halves if its log has ended.
+    pub fn admit(&self, partition: Rc<Partition<D, R>>) {
+        self.enter(partition.clone());
+        if partition.is_split() {
+            self.part(&partition);
+        }
+    }
+
+    /// Puts the halves in the place of a partition whose log has ended. If that is refused, it is tried again soon.
+    pub fn part(&self, parent: &Partition<D, R>) {
+        match self.begin_halves(parent) {
+            Ok(()) => parent.parted(),
+            Err(_) => {
+                let again = self.hub.now().after(AGAIN_AFTER_NS);
+                self.hub.set_alarm(parent.row().id, None, Some(again));
+            }
+        }
+    }
+
+    fn begin_halves(&self, parent: &Partition<D, R>) -> Result<(), PartitionError> {
+        let id = parent.row().id;
+        let split = parent.group.borrow().split.clone();
+        let Some(split) = split.filter(|_| self.engine.generation(id).is_some()) else {
+            // It has just been dropped.
+            return Ok(());
+        };
+        if let Some(reason) = self.engine.log_failure() {
+            return Err(reason.into());
+        }
+        let [Some(left), Some(right)] = split.halves.each_ref().map(|half| self.charter(half)) else {
+            // It was never taken in as a member, so the halves do not count on it either.
+            parent.life.remove();
+            return Ok(());
+        };
+        let metas = [left.encode(), right.encode()];
+        let child = |at: usize| {
+            let row = &split.halves[at].row;
+            Child { id: row.id, generation: row.generation, meta: &metas[at] }
+        };
+        let last_timestamp = parent.last_timestamp();
+        // Whatever the halves write is behind the record of the split, so nobody has to wait for that one.
+        drop(self.engine.split(id, &split.halves[1].row.lower, [child(0), child(1)])?);
+        self.leave(id);
+        self.hub.families.borrow_mut().forget(parent.row().parent, id);
+        self.hub.splits.set(self.hub.splits.get() + 1);
+        let halves = split.halves.iter().zip([left, right]);
+        let halves = halves.map(|(half, charter)| self.begin_half(parent, half, charter, last_timestamp));
+        let halves: Vec<_> = halves.collect();
+        halves.iter().for_each(|half| self.admit(half.clone()));
+        if parent.group.borrow().leads() {
+            halves.iter().for_each(|half| half.campaign());
+        }
+        Ok(())
+    }
+
+    /// Takes a half up with what its partition knew.
+    fn begin_half(
+        &self,
+        parent: &Partition<D, R>,
+        half: &Half,
+        charter: Charter,
+        last_timestamp: Timestamp,
+    ) -> Rc<Partition<D, R>> {
+        let PartitionRow { id, generation, .. } = half.row;
+        let (applied, group) = (self.engine.applied(id), parent.group.borrow());
+        let (forgets, is_late) =
+            (parent.errs(mistakes::OUTCOMES_LOST_IN_SPLIT), parent.errs(mistakes::CLOCK_LOST_IN_SPLIT));
+        let described = Described {
+            row: half.row.clone(),
+            membership: charter.founders.clone(),
+            charter,
+            sessions: if forgets { Sessions::default() } else { group.sessions.clone() },
+            settings: group.settings,
+            kept: group.kept.for_half(),
+            split: None,
+        };
+        let found = RecoveredPartition {
+            id,
+            generation,
+            last_slot: applied.slot,
+            last_timestamp: if is_late { Timestamp(0) } else { last_timestamp },
+            applied,
+            ..RecoveredPartition::default()
+        };
+        self.open(described, &found, false).expect("there are no entries that could be malformed")
+    }
+
+    /// What the member here is to know of a half; nothing if none is to be here.
+    fn charter(&self, half: &Half) -> Option<Charter> {
+        let founders = Membership::first(&half.row.founders);
+        let own = founders.seats().find(|seat| seat.place == self.hub.config.place)?;
+        Some(Charter { member: own.into(), founders, row: half.stored.clone() })
+    }
+}
+
+/// Gives partitions that still share pages their own; yields whether that failed for some of them.
+pub(crate) async fn cut<D: Disk, R: Runtime>(core: &Weak<Inner<D, R>>, engine: &Engine<D, R>) -> bool {
+    let (mut tried, mut failed) = (Vec::new(), false);
+    loop {
+        // The parts may have been split again while others were cut.
+        let next = engine.uncut().into_iter().find(|uncut| !tried.contains(&uncut.parent));
+        let (Some(Uncut { parent, parts }), Some(core)) = (next, core.upgrade()) else { return failed };
+        tried.push(parent);
+        // Those that are being created, dropped or split are not ready.
+        let states: Option<Vec<_>> = parts.iter().map(|&part| core.state_of(part)).collect();
+        let health = core.hub.health.clone();
+        drop(core);
+        failed |= match states {
+            Some(states) => {
+                let result = engine.cut(parent, &states).await;
+                health.record(Job::Split, parent, &result);
+                result.is_err()
+            }
+            None => true,
+        };
+    }
+}

@@ -1,0 +1,160 @@
+//! What a transaction has prepared here is written or dropped, once it is decided. Anybody may say so, as often as he likes.
+
+use crate::error::WriteError;
+use crate::format::features::Standing;
+use crate::mistakes;
+use crate::partition::entry_size::{BATCH_BYTES_MAX, WriteSize};
+use crate::partition::multi_write::{Beside, Write};
+use crate::partition::{Image, Partition};
+use crate::transactions::prepared_row::{Fate, PreparedItem, row_key};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::Timestamp;
+use evenkeel_model::changes::Cause;
+use std::rc::Rc;
+
+/// A decision may be so far ahead of this node's clock, in nanoseconds. The partition's clock goes on from it, and would
+/// never come back from a wrong one.
+const DECIDED_AHEAD_NS_MAX: u64 = 3600 * 1_000_000_000;
+
+/// Items that one entry ends the waiting of.
+#[derive(Default)]
+struct Batch {
+    keys: Vec<Image>,
+    writes: Vec<Write>,
+    beside: Beside,
+    bytes: usize,
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Writes what a transaction has prepared here, or drops it; does nothing if there is nothing of that number. Durable when
+    /// it returns. `decided` is when it was committed: what it writes is later.
+    ///
+    /// # Errors
+    /// See [`WriteError`]; it may be repeated after any of them.
+    pub async fn finish(
+        &self,
+        transaction: u128,
+        commits: bool,
+        decided: Timestamp,
+    ) -> Result<(), WriteError> {
+        self.lead().await?;
+        let reign = self.reign.number();
+        if commits {
+            // The prepare was throttled already, and the keys stay locked until this is done.
+            self.wait_for_log_replica().await?;
+        }
+        self.know_locks().await.map_err(WriteError::from_read)?;
+        self.locks.note_end(transaction, self.last_timestamp());
+        let mut is_known = false;
+        loop {
+            let items = self.locks.items_of(transaction);
+            if items.is_empty() {
+                break;
+            }
+            is_known = true;
+            let keys: Vec<Image> = items.iter().map(|(_, key)| key.clone()).collect();
+            let _latches = self.latches.hold_all(&keys).await;
+            // Somebody else may have finished it meanwhile.
+            let is_left = |(_, key): &(u16, Image)| self.locks.is_held_by(transaction, key);
+            let items: Vec<(u16, Image)> = items.into_iter().filter(is_left).collect();
+            match commits {
+                true => self.write_prepared(transaction, items, decided, reign).await?,
+                false => self.drop_prepared(transaction, items, reign)?,
+            }
+        }
+        if !is_known && self.errs(mistakes::NOTHING_PREPARED_UNSURE) {
+            return Ok(());
+        }
+        // Whoever hears that nothing is prepared here may delete what says how it was decided.
+        self.all_settled(reign).await
+    }
+
+    /// Writes items in as few entries as hold them. Each is locked until its own one is proposed.
+    ///
+    /// No entry is too large: batches are bounded here, and each item alone was checked when it was prepared.
+    async fn write_prepared(
+        &self,
+        transaction: u128,
+        items: Vec<(u16, Image)>,
+        decided: Timestamp,
+        reign: u64,
+    ) -> Result<(), WriteError> {
+        // By the wall clock, which does not go on from this one.
+        let latest_ns = self.hub.runtime.wall_ns().saturating_add(DECIDED_AHEAD_NS_MAX);
+        let decided = decided.min(Timestamp(latest_ns));
+        self.observe(decided);
+        let mut batch = Batch::default();
+        for (ordinal, key) in items {
+            let row: Image = Rc::from(row_key(&self.margin, transaction, ordinal));
+            let prepared = self.newest(&row).await.map_err(WriteError::from_read)?.image;
+            // If there is none, it was lost with the reign.
+            let Some(prepared) = prepared else { return Err(self.redirect().into()) };
+            let before = self.newest(&key).await.map_err(WriteError::from_read)?.image;
+            let bytes = self.entry_bytes(WriteSize::of(&key, before.as_deref(), Some(&prepared)));
+            if !batch.keys.is_empty() && batch.bytes + bytes > BATCH_BYTES_MAX {
+                self.end_waiting(transaction, std::mem::take(&mut batch), decided, reign)?;
+            }
+            let PreparedItem { fate, is_first, request, .. } = PreparedItem::parse(&prepared)?;
+            if is_first {
+                batch.beside.put = self.name_rows(&key, request);
+            }
+            let item = match fate {
+                Fate::Stays => None,
+                Fate::Replaced(item) => Some(Some(item.to_vec())),
+                Fate::Goes => Some(None),
+            };
+            let write = |item| Write { key: key.clone(), before, item, cause: Cause::Request };
+            batch.writes.extend(item.map(write));
+            batch.beside.delete.push(row.to_vec());
+            batch.keys.push(key);
+            batch.bytes += bytes;
+        }
+        match batch.keys.is_empty() {
+            true => Ok(()),
+            false => self.end_waiting(transaction, batch, decided, reign),
+        }
+    }
+
+    fn drop_prepared(
+        &self,
+        transaction: u128,
+        items: Vec<(u16, Image)>,
+        reign: u64,
+    ) -> Result<(), WriteError> {
+        if items.is_empty() {
+            return Ok(());
+        }
+        let rows = items.iter().map(|(ordinal, _)| row_key(&self.margin, transaction, *ordinal));
+        let beside = Beside { delete: rows.collect(), ..Beside::default() };
+        let keys = items.into_iter().map(|(_, key)| key).collect();
+        let batch = Batch { keys, beside, ..Batch::default() };
+        self.end_waiting(transaction, batch, Timestamp(0), reign)
+    }
+
+    /// Proposes the entry that ends the waiting of some items, and lets go of them.
+    fn end_waiting(
+        &self,
+        transaction: u128,
+        batch: Batch,
+        decided: Timestamp,
+        reign: u64,
+    ) -> Result<(), WriteError> {
+        if self.reign() != Some(reign) {
+            return Err(self.redirect().into());
+        }
+        let Batch { keys, writes, mut beside, .. } = batch;
+        let before = self.locks.standing();
+        let standing = Standing {
+            prepared: before.prepared - keys.len() as u32,
+            has_tokens: before.has_tokens || !beside.put.is_empty(),
+            decided,
+        };
+        beside.standing = Some(standing);
+        let proposal = self.propose_many(&writes, beside, reign)?;
+        self.locks.note_tokens(standing.has_tokens);
+        let is_early = self.errs(mistakes::LOCK_LET_GO_EARLY);
+        let until = if is_early { self.applied() } else { proposal.slot };
+        self.locks.release(transaction, &keys, until, self.applied());
+        Ok(())
+    }
+}

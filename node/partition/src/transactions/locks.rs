@@ -1,0 +1,367 @@
+//! Locks on items that wait for the decision of a transaction. They are rows of the partition, so a new leader reads them
+//! before anybody writes.
+//!
+//! A locked item can be read alone. Others write it once the entry that ends the transaction is proposed, and read it
+//! together with other items once that is applied: otherwise they could see one item of the transaction old and another
+//! one new.
+
+use super::prepared_row::{PreparedItem, parse_key};
+use crate::error::{ReadError, WriteError};
+use crate::format::features::Standing;
+use crate::mistakes;
+use crate::partition::write::Proposal;
+use crate::partition::{Image, Partition};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::aside::Aside;
+use evenkeel_model::{Slot, Timestamp};
+use evenkeel_storage::RangeQuery;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+/// Most items of a partition that may be locked at once. Each takes its key in memory, twice.
+const LOCKED_ITEMS_MAX: usize = 10_000;
+/// So many transactions are remembered when they are over. Of all others it is only known when the last one was.
+const OVER_KEPT: usize = 1024;
+/// How long a write waits for a lock: transactions take a few round trips.
+const LOCK_PATIENCE: Duration = Duration::from_millis(100);
+/// How long a partition that is to be split takes no more transactions, and waits for those that are here.
+const CLOSED_FOR: Duration = Duration::from_secs(5);
+
+const _: () = assert!(LOCKED_ITEMS_MAX < u16::MAX as usize, "rows of a transaction are numbered in 16 bits");
+
+/// The locks of a partition, while it leads.
+#[derive(Default)]
+pub(crate) struct Locks {
+    /// Items that are locked.
+    count: Cell<u32>,
+    /// Until it is read which ones these are, all are.
+    are_unread: Cell<bool>,
+    /// The last entry that the leader has adopted.
+    adopted: Cell<Slot>,
+    /// Whether there may be names of transactions.
+    has_tokens: Cell<bool>,
+    /// Where the last item was deleted, or the reign began.
+    last_delete: Cell<Slot>,
+    /// Until when nothing is prepared, because the partition is about to be split.
+    closed_until_ns: Cell<u64>,
+    held: RefCell<Held>,
+}
+
+#[derive(Default)]
+struct Held {
+    /// By number.
+    transactions: BTreeMap<u128, Open>,
+    /// The transaction that has locked a key.
+    keys: BTreeMap<Image, u128>,
+    /// Keys that are free for writers, and the slots of the entries because of which they are.
+    ending: Vec<(Slot, Image)>,
+    /// The last transactions that are over here, each with a time that is not before its own.
+    over: VecDeque<(u128, Timestamp)>,
+    /// Not before the own time of any other one that is over here.
+    others_until: Timestamp,
+}
+
+/// An item of a transaction that waits for its decision.
+struct Waiting {
+    transaction: u128,
+    /// The name of the request.
+    token: u128,
+    /// The number of its row.
+    ordinal: u16,
+    key: Image,
+}
+
+/// A transaction that waits for its decision.
+struct Open {
+    /// Since when this leader has known of it.
+    since_ns: u64,
+    /// The name of the request.
+    token: u128,
+    /// The numbers of its rows with the keys of its items, in order.
+    items: Vec<(u16, Image)>,
+    /// Whether its commit might not fit into an entry if the table gained a stream or an index first.
+    pins_features: bool,
+}
+
+impl Held {
+    fn add(&mut self, Waiting { transaction, token, ordinal, key }: Waiting, now_ns: u64) {
+        let new = || Open { since_ns: now_ns, token, items: Vec::new(), pins_features: false };
+        self.transactions.entry(transaction).or_insert_with(new).items.push((ordinal, key.clone()));
+        self.keys.insert(key, transaction);
+    }
+}
+
+impl Locks {
+    /// Whether there are any.
+    pub fn are_any(&self) -> bool {
+        self.count.get() > 0
+    }
+
+    /// Whether a key is locked.
+    pub fn holds(&self, key: &[u8]) -> bool {
+        self.are_any() && (self.are_unread.get() || self.held.borrow().keys.contains_key(key))
+    }
+
+    /// An item was deleted.
+    pub fn note_delete(&self, slot: Slot, _timestamp: Timestamp) {
+        self.last_delete.set(slot);
+    }
+
+    /// Where the last item was deleted, or the reign began.
+    pub fn last_delete(&self) -> Slot {
+        self.last_delete.get()
+    }
+
+    /// A reign begins with what transactions have left. `end` is where and when the log's last entry was made: it may have
+    /// deleted an item, or have been the end of a transaction.
+    pub fn begin_reign(&self, standing: Standing, (end, timestamp): (Slot, Timestamp)) {
+        self.count.set(standing.prepared);
+        self.are_unread.set(standing.prepared > 0);
+        self.has_tokens.set(standing.has_tokens);
+        self.adopted.set(end);
+        self.last_delete.set(end);
+        self.closed_until_ns.set(0);
+        self.held.replace(Held { others_until: timestamp, ..Held::default() });
+    }
+
+    /// What transactions have left, as last proposed. An entry that changes this must say so.
+    pub fn standing(&self) -> Standing {
+        let (prepared, has_tokens) = (self.count.get(), self.has_tokens.get());
+        Standing { prepared, has_tokens, decided: Timestamp(0) }
+    }
+
+    /// An entry was proposed that says whether there may be names of transactions.
+    pub fn note_tokens(&self, has_tokens: bool) {
+        self.has_tokens.set(has_tokens);
+    }
+
+    /// Waits a moment for a locked key.
+    ///
+    /// # Errors
+    /// [`WriteError::Conflict`]: it is still locked.
+    pub async fn wait_free<D: Disk, R: Runtime>(
+        &self,
+        of: &Partition<D, R>,
+        key: &[u8],
+    ) -> Result<(), WriteError> {
+        of.know_locks().await.map_err(WriteError::from_read)?;
+        let free = poll_fn(|context| {
+            if !self.holds(key) {
+                return Poll::Ready(());
+            }
+            of.waiters.await_change(context.waker());
+            Poll::Pending
+        });
+        of.hub.runtime.within(LOCK_PATIENCE, free).await.ok_or(WriteError::Conflict)
+    }
+
+    /// A transaction is over here. `latest` is the greatest time in the log.
+    pub fn note_end(&self, transaction: u128, latest: Timestamp) {
+        let mut held = self.held.borrow_mut();
+        if held.over.iter().all(|(over, _)| *over != transaction) {
+            held.over.push_back((transaction, latest));
+        }
+        if held.over.len() > OVER_KEPT
+            && let Some((_, latest)) = held.over.pop_front()
+        {
+            held.others_until = held.others_until.max(latest);
+        }
+    }
+
+    /// Whether a transaction of this time may be over here. Whatever it has left in the log is later.
+    pub fn may_be_over(&self, transaction: u128, time: Timestamp) -> bool {
+        let held = self.held.borrow();
+        time <= held.others_until || held.over.iter().any(|(over, _)| *over == transaction)
+    }
+
+    /// Whether a transaction has locked a key.
+    pub fn is_held_by(&self, transaction: u128, key: &[u8]) -> bool {
+        self.held.borrow().keys.get(key) == Some(&transaction)
+    }
+
+    /// Whether a request of this name waits for its decision in another transaction than this one.
+    pub fn is_under_way(&self, token: u128, transaction: u128) -> bool {
+        let held = self.held.borrow();
+        held.transactions.iter().any(|(&number, open)| number != transaction && open.token == token)
+    }
+
+    /// What a transaction has locked: the numbers of its rows, and the keys.
+    pub fn items_of(&self, transaction: u128) -> Vec<(u16, Image)> {
+        self.held.borrow().transactions.get(&transaction).map_or_else(Vec::new, |open| open.items.clone())
+    }
+
+    /// The number of the next row of a transaction that is to lock so many more items; nothing if that is not possible now.
+    pub fn next_row(&self, transaction: u128, items: usize, now_ns: u64) -> Option<u16> {
+        let held = self.held.borrow();
+        let last = held.transactions.get(&transaction).and_then(|open| open.items.last());
+        let next = last.map_or(0, |(ordinal, _)| usize::from(*ordinal) + 1);
+        let is_full = held.keys.len() + items > LOCKED_ITEMS_MAX || next + items > usize::from(u16::MAX);
+        u16::try_from(next).ok().filter(|_| !is_full && now_ns >= self.closed_until_ns.get())
+    }
+
+    /// Locks keys for a transaction that carries out the request of this name; their rows are numbered from `first` on.
+    pub fn lock(&self, transaction: u128, token: u128, first: u16, keys: &[Image], now_ns: u64) {
+        let mut held = self.held.borrow_mut();
+        for (key, ordinal) in keys.iter().cloned().zip(first..) {
+            held.add(Waiting { transaction, token, ordinal, key }, now_ns);
+        }
+        self.recount(&held);
+    }
+
+    /// Keeps the table's features as they are until a transaction ends.
+    pub fn pin_features(&self, transaction: u128) {
+        if let Some(open) = self.held.borrow_mut().transactions.get_mut(&transaction) {
+            open.pins_features = true;
+        }
+    }
+
+    /// Whether a change of the table's features must wait for a transaction.
+    pub fn are_features_pinned(&self) -> bool {
+        self.are_unread.get() || self.held.borrow().transactions.values().any(|open| open.pins_features)
+    }
+
+    /// Lets go of keys that a transaction has locked. Whoever reads several items waits until the entry in `slot` is applied.
+    pub fn release(&self, transaction: u128, keys: &[Image], slot: Slot, applied: Slot) {
+        let mut held = self.held.borrow_mut();
+        let Held { transactions, keys: locked, ending, .. } = &mut *held;
+        for key in keys {
+            locked.remove(key);
+        }
+        if let Some(open) = transactions.get_mut(&transaction) {
+            open.items.retain(|(_, key)| locked.contains_key(key));
+            if open.items.is_empty() {
+                transactions.remove(&transaction);
+            }
+        }
+        ending.extend(keys.iter().map(|key| (slot, key.clone())));
+        ending.retain(|(slot, _)| *slot > applied);
+        self.recount(&held);
+    }
+
+    /// Whether an item must not be read together with others.
+    pub fn hides(&self, key: &[u8], applied: Slot) -> bool {
+        let is_ending = |(slot, ending): &(Slot, Image)| *slot > applied && **ending == *key;
+        self.holds(key) || self.held.borrow().ending.iter().any(is_ending)
+    }
+
+    fn recount(&self, held: &Held) {
+        self.count.set(u32::try_from(held.keys.len()).expect("there is a limit"));
+    }
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Reads which items are locked, unless this leader knows. The first one in a reign waits until everything is applied that
+    /// this leader has adopted.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub(crate) async fn know_locks(&self) -> Result<(), ReadError> {
+        if !self.locks.are_unread.get() {
+            return Ok(());
+        }
+        let reading: Rc<[u8]> = Rc::from(self.margin.key(Aside::Prepared, &[]));
+        let _one_at_a_time = self.latches.hold(&reading).await;
+        if !self.locks.are_unread.get() {
+            return Ok(());
+        }
+        let reign = self.reign().ok_or_else(|| self.redirect())?;
+        let adopted = Proposal { slot: self.locks.adopted.get(), reign };
+        self.chosen(adopted).await.map_err(|_| self.redirect())?;
+        let waiting = self.read_prepared().await?;
+        if self.reign() != Some(reign) {
+            return Err(self.redirect().into());
+        }
+        let (now_ns, mut held) = (self.hub.runtime.now_ns(), self.locks.held.borrow_mut());
+        waiting.into_iter().for_each(|item| held.add(item, now_ns));
+        // Only the leader that prepared them knew the sizes of their old items.
+        held.transactions.values_mut().for_each(|open| open.pins_features = true);
+        self.locks.recount(&held);
+        self.locks.are_unread.set(false);
+        Ok(())
+    }
+
+    /// All items that are prepared.
+    async fn read_prepared(&self) -> Result<Vec<Waiting>, ReadError> {
+        let mut waiting = Vec::new();
+        let (mut lower, upper) = self.margin.rows(Aside::Prepared);
+        loop {
+            let (items_max, bytes_max) = (LOCKED_ITEMS_MAX, usize::MAX);
+            let rows = RangeQuery { lower, upper: Some(upper.clone()), reverse: false, items_max, bytes_max };
+            let page = self.engine.range(self.row.id, rows).await.map_err(|error| self.cannot_read(error))?;
+            for (key, image) in &page.items {
+                let item = PreparedItem::parse(image)?;
+                let Some((transaction, ordinal)) = parse_key(&self.margin, key) else { continue };
+                let (token, key) = (item.request.0, Rc::from(item.key));
+                waiting.push(Waiting { transaction, token, ordinal, key });
+            }
+            match page.items.last().filter(|_| page.more) {
+                Some((last, _)) => lower = [&last[..], &[0]].concat(),
+                None => return Ok(waiting),
+            }
+        }
+    }
+
+    /// The transactions that have something prepared here, and for how many nanoseconds this leader has known of each.
+    pub fn open_transactions(&self) -> Vec<(u128, u64)> {
+        if self.reign().is_none() {
+            return Vec::new();
+        }
+        let (now_ns, held) = (self.hub.runtime.now_ns(), self.locks.held.borrow());
+        let known_for = |open: &Open| now_ns.saturating_sub(open.since_ns);
+        held.transactions.iter().map(|(&number, open)| (number, known_for(open))).collect()
+    }
+
+    /// Waits until this leader has known for so long of a transaction that waits for its decision, or leads no more.
+    ///
+    /// # Errors
+    /// See [`ReadError`]: it cannot be read what is prepared.
+    pub async fn until_abandoned(&self, after: Duration) -> Result<(), ReadError> {
+        loop {
+            let leads = poll_fn(|context| {
+                let leads = self.reign().is_some() && !self.is_closed();
+                if !leads || self.locks.are_any() {
+                    return Poll::Ready(leads);
+                }
+                self.waiters.await_change(context.waker());
+                Poll::Pending
+            });
+            if !leads.await {
+                return Ok(());
+            }
+            self.know_locks().await?;
+            let known_ns = self.open_transactions().into_iter().map(|(_, known_ns)| known_ns);
+            let rest = after.saturating_sub(Duration::from_nanos(known_ns.max().unwrap_or_default()));
+            if rest.is_zero() {
+                return Ok(());
+            }
+            self.hub.runtime.sleep(rest).await;
+        }
+    }
+
+    /// Takes no more transactions for a while, and waits until nothing is prepared.
+    ///
+    /// # Errors
+    /// Something is still prepared; it may be repeated.
+    pub(crate) async fn until_free_of_transactions(&self) -> Result<(), WriteError> {
+        let until_ns = self.hub.runtime.now_ns() + CLOSED_FOR.as_nanos() as u64;
+        self.locks.closed_until_ns.set(until_ns);
+        self.know_locks().await.map_err(WriteError::from_read)?;
+        let free = poll_fn(|context| {
+            if self.is_free_of_transactions() || self.reign().is_none() {
+                return Poll::Ready(());
+            }
+            self.waiters.await_change(context.waker());
+            Poll::Pending
+        });
+        self.hub.runtime.within(CLOSED_FOR, free).await.ok_or(WriteError::Conflict)
+    }
+
+    /// Whether nothing is prepared.
+    pub(crate) fn is_free_of_transactions(&self) -> bool {
+        !self.locks.are_any() || self.errs(mistakes::SPLIT_WHILE_PREPARED)
+    }
+}

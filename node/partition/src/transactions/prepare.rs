@@ -1,0 +1,356 @@
+//! Actions of a transaction are held against the newest items. What they make of these is written at once if all of them are
+//! here. Otherwise it is kept, and the items are locked, until the transaction is decided.
+
+use super::{
+    Action, Change, FaultKind, Finding, Preparation, PreparedAs, READS_AT_ONCE_MAX, TOGETHER_BYTES_MAX,
+};
+use crate::error::WriteError;
+use crate::format::features::Standing;
+use crate::mistakes;
+use crate::partition::encoding::{checked, made_of};
+use crate::partition::entry_size::{ROW_OVERHEAD_BYTES, WriteSize, check_item_key, check_row_bytes};
+use crate::partition::multi_write::{Beside, Write};
+use crate::partition::write::{Proposal, holds};
+use crate::partition::{Image, Partition};
+use crate::transactions::prepared_row::{Fate, PreparedItem, row_key};
+use evenkeel_host::together::at_most;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::changes::Cause;
+use evenkeel_model::index::IndexFault;
+use evenkeel_model::item::{HEADER_BYTES, stored_item_bytes};
+use evenkeel_model::limits::{ENCODED_KEY_BYTES_MAX, TRANSACTION_ITEMS_MAX};
+use evenkeel_model::{ItemError, PartitionId, Slot, Timestamp, stamp_item};
+use evenkeel_storage::{Entry, Newest, NoteBytes, Operation, Operations, Refused};
+use std::rc::Rc;
+
+/// A coordinator's clock may be so far ahead of the partition's, in nanoseconds: that goes on from it.
+const AHEAD_NS_MAX: u64 = 500_000_000;
+/// Room for what the entry that commits an item says besides: its own row, and the name of the request.
+const BESIDE_BYTES_MAX: usize = 4 * ENCODED_KEY_BYTES_MAX;
+
+/// What has become of the actions while the latches of their items were held.
+enum Said {
+    /// An entry was proposed.
+    Proposed(Proposal, PreparedAs),
+    /// Nothing was done. The answer may speak of entries that are not chosen yet.
+    Found(PreparedAs),
+}
+
+/// An action that was held against its item.
+struct Judged {
+    fault: FaultKind,
+    /// Whether it puts an item with a key attribute of a wrong type.
+    is_mistyped: bool,
+    /// The newest image before.
+    before: Option<Image>,
+    /// The item that the action makes; nothing if there is none afterwards, or if it only has a condition.
+    item: Option<Vec<u8>>,
+    /// The size by which it is charged.
+    bytes: u64,
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Checks actions against the newest items, and keeps what they make of them until the decision. What it says is durable.
+    ///
+    /// # Errors
+    /// See [`WriteError`]; after [`WriteError::Unknown`] and [`WriteError::Log`] it may be done or not.
+    pub async fn prepare(&self, asked: &Preparation<'_>) -> Result<PreparedAs, WriteError> {
+        self.count_request();
+        let Some(keys) = self.keys_of(asked)? else { return Ok(PreparedAs::Apart) };
+        self.lead().await?;
+        let reign = self.reign.number();
+        self.spare_room().await?;
+        self.know_locks().await.map_err(WriteError::from_read)?;
+        if !self.may_leave_traces() {
+            return Err(Refused::Busy.into());
+        }
+        match self.prepare_latched(asked, &keys, reign).await? {
+            Said::Proposed(proposal, answer) => {
+                self.chosen(proposal).await?;
+                Ok(answer)
+            }
+            Said::Found(answer) => {
+                self.all_settled(reign).await?;
+                Ok(answer)
+            }
+        }
+    }
+
+    /// The keys of all actions, in order; nothing if some of them belong to another partition.
+    fn keys_of(&self, asked: &Preparation<'_>) -> Result<Option<Vec<Image>>, WriteError> {
+        let mut sorted: Vec<&[u8]> = asked.actions.iter().map(|action| action.key).collect();
+        sorted.sort_unstable();
+        sorted.dedup();
+        if sorted.len() != asked.actions.len() || !(1..=TRANSACTION_ITEMS_MAX).contains(&sorted.len()) {
+            let text = format!(
+                "a transaction must have 1 to {TRANSACTION_ITEMS_MAX} actions, each on a different item"
+            );
+            return Err(ItemError::Malformed(text).into());
+        }
+        self.check_key(asked.actions[0].key)?;
+        if self.row.id == PartitionId::CATALOGUE {
+            return Err(WriteError::NotOwned(self.row.id));
+        }
+        if !sorted.iter().all(|key| self.row.owns(key)) {
+            return Ok(None);
+        }
+        sorted.iter().try_for_each(|key| self.check_key(key).and_then(|()| check_item_key(key)))?;
+        Ok(Some(asked.actions.iter().map(|action| Rc::from(action.key)).collect()))
+    }
+
+    /// Whether all members can read what transactions leave. Once the log says something of that kind, nobody comes in who
+    /// cannot.
+    fn may_leave_traces(&self) -> bool {
+        self.work.is_any() || !self.group.borrow().kept.is_none() || self.reads_duties()
+    }
+
+    async fn prepare_latched(
+        &self,
+        asked: &Preparation<'_>,
+        keys: &[Image],
+        reign: u64,
+    ) -> Result<Said, WriteError> {
+        let _latches = self.latches.hold_all(keys).await;
+        if keys.iter().all(|key| self.locks.is_held_by(asked.transaction, key)) {
+            // The message was repeated.
+            return Ok(Said::Found(PreparedAs::Ready(Vec::new())));
+        }
+        if let Some(known) = self.known_request(asked, &keys[0]).await? {
+            return Ok(Said::Found(known));
+        }
+        let newest = at_most(READS_AT_ONCE_MAX, keys.iter().map(|key| self.newest(key))).await;
+        let table_version = || self.work.newest().map(|task| task.table.version);
+        let checked_by = table_version();
+        let mut judged = Vec::with_capacity(keys.len());
+        for ((key, action), newest) in keys.iter().zip(&asked.actions).zip(newest) {
+            judged.push(self.judge(key, action, newest.map_err(WriteError::from_read)?).await?);
+        }
+        if table_version() != checked_by {
+            return Err(Refused::Busy.into());
+        }
+        if judged.iter().any(|one| one.fault != FaultKind::None) {
+            return Ok(Said::Found(PreparedAs::Refused(findings(&asked.actions, &judged, false))));
+        }
+        let has_indexes = self.work.newest().is_some_and(|task| task.has_indexes());
+        let findings = findings(&asked.actions, &judged, has_indexes);
+        match asked.is_alone {
+            true => self.write_at_once(asked, keys, judged, findings, reign),
+            false => self.keep(asked, keys, &judged, findings, reign),
+        }
+    }
+
+    /// What is known of the request, unless it is new.
+    async fn known_request(
+        &self,
+        asked: &Preparation<'_>,
+        first: &[u8],
+    ) -> Result<Option<PreparedAs>, WriteError> {
+        let (token, hash) = asked.request;
+        if self.locks.is_under_way(token, asked.transaction) {
+            return Ok(Some(PreparedAs::InProgress));
+        }
+        if !asked.has_first {
+            return Ok(None);
+        }
+        let name = Rc::from(self.name_key(first, token));
+        let known = self.newest(&name).await.map_err(WriteError::from_read)?.image;
+        Ok(known.map(|known| match known[HEADER_BYTES..] == hash.to_le_bytes() {
+            true => PreparedAs::Before,
+            false => PreparedAs::OtherRequest,
+        }))
+    }
+
+    /// Holds an action against the newest image of its item, whose latch is held.
+    async fn judge(&self, key: &Image, action: &Action<'_>, newest: Newest) -> Result<Judged, WriteError> {
+        let before = newest.image.as_ref();
+        let made = match action.change.map(|change| new_item(key, change, before)) {
+            None => Ok(None),
+            Some(Err(WriteError::Update(error))) => Err(error),
+            Some(made) => Ok(made?),
+        };
+        let (mut index_fault, mut is_full) = (None, false);
+        if action.change.is_some() && self.work.is_any() {
+            is_full = match self.may_write(key).await {
+                Err(WriteError::CollectionFull) => true,
+                may => may.map(|()| false)?,
+            };
+            if let Ok(item) = &made {
+                index_fault = self.index_fault(key, before, item.as_deref())?;
+            }
+        }
+        if matches!(action.change, Some(Change::Update { .. })) {
+            index_fault = index_fault.map(IndexFault::of_update);
+        }
+        let is_locked = self.locks.holds(key);
+        let is_mistyped = !is_locked && matches!(index_fault, Some(IndexFault::Type { .. }));
+        let fault = match (index_fault, &made) {
+            _ if is_locked => FaultKind::Conflict,
+            (Some(fault), _) if is_mistyped => FaultKind::Invalid(fault.to_string()),
+            _ if !holds(action.condition, &newest)? => FaultKind::ConditionFailed,
+            (_, Err(error)) => FaultKind::Invalid(error.to_string()),
+            (Some(fault @ (IndexFault::Empty { .. } | IndexFault::EmptiedByUpdate { .. })), _) => {
+                FaultKind::EmptyIndexKey(fault.to_string())
+            }
+            (Some(fault), _) => FaultKind::Invalid(fault.to_string()),
+            _ if is_full => FaultKind::CollectionFull,
+            _ => FaultKind::None,
+        };
+        let item = made.unwrap_or_default();
+        let size = |image: Option<&[u8]>| image.map_or(0, stored_item_bytes);
+        let bytes = size(before.map(|image| &image[..])).max(size(item.as_deref()));
+        Ok(Judged { fault, is_mistyped, before: newest.image, item, bytes })
+    }
+
+    /// Why an item cannot stand in an index of the table, if that is so.
+    ///
+    /// # Errors
+    /// The entry that has the item, with all that follows from it, could not be written: once the transaction is decided, that
+    /// must be possible.
+    fn index_fault(
+        &self,
+        key: &Image,
+        before: Option<&Image>,
+        item: Option<&[u8]>,
+    ) -> Result<Option<IndexFault>, WriteError> {
+        let Some(task) = self.work.newest() else { return Ok(None) };
+        let more = match self.consequences(&task, key, before, item, Cause::Request) {
+            Err(WriteError::IndexKey(fault)) => return Ok(Some(*fault)),
+            more => more?,
+        };
+        let mut operations = Operations::from([match item {
+            Some(item) => Operation::Put { key: key.clone(), image: Rc::from(item) },
+            None => Operation::Delete { key: key.clone() },
+        }]);
+        more.add_to(&self.margin, Slot(0), Timestamp(0), &mut operations);
+        let entry = Entry { operations, note: NoteBytes::from_elem(0, BESIDE_BYTES_MAX), ..Entry::default() };
+        self.engine.admits(self.row.id, [&entry])?;
+        Ok(None)
+    }
+
+    /// If the actions may be a late copy, or come from a clock that is far ahead: the time that theirs should be a little
+    /// above.
+    fn other_time(&self, asked: &Preparation<'_>) -> Option<Timestamp> {
+        let own = Timestamp(self.hub.runtime.wall_ns()).max(self.last_timestamp());
+        let is_ahead = asked.time.0 > own.0.saturating_add(AHEAD_NS_MAX);
+        let is_late = self.locks.may_be_over(asked.transaction, asked.time);
+        (is_ahead || is_late && !self.errs(mistakes::OLD_PREPARE_TAKEN)).then_some(own)
+    }
+
+    /// Writes what the actions make of the items, which are all that the transaction is about.
+    fn write_at_once(
+        &self,
+        asked: &Preparation<'_>,
+        keys: &[Image],
+        judged: Vec<Judged>,
+        findings: Vec<Finding>,
+        reign: u64,
+    ) -> Result<Said, WriteError> {
+        let standing = self.locks.standing();
+        let changed = keys.iter().zip(&asked.actions).zip(judged);
+        let changed = changed.filter(|((_, action), _)| action.change.is_some());
+        let writes: Vec<Write> = changed
+            .map(|((key, _), Judged { before, item, .. })| Write {
+                key: key.clone(),
+                before,
+                item,
+                cause: Cause::Request,
+            })
+            .collect();
+        // Each such entry says that there are names: whoever looks after them may say at any time that there are none.
+        let beside = Beside {
+            put: self.name_rows(&keys[0], asked.request),
+            standing: Some(Standing { has_tokens: true, ..standing }),
+            ..Beside::default()
+        };
+        let Some(proposal) = fitting(self.propose_many(&writes, beside, reign), keys.len())? else {
+            return Ok(Said::Found(PreparedAs::Apart));
+        };
+        self.locks.note_tokens(true);
+        Ok(Said::Proposed(proposal, PreparedAs::Done(findings)))
+    }
+
+    /// Keeps what the actions make of the items, and locks these.
+    fn keep(
+        &self,
+        asked: &Preparation<'_>,
+        keys: &[Image],
+        judged: &[Judged],
+        findings: Vec<Finding>,
+        reign: u64,
+    ) -> Result<Said, WriteError> {
+        if let Some(other) = self.other_time(asked) {
+            return Ok(Said::Found(PreparedAs::OtherTime(other)));
+        }
+        let now_ns = self.hub.runtime.now_ns();
+        let first = self.locks.next_row(asked.transaction, keys.len(), now_ns).ok_or(Refused::Busy)?;
+        let row = |(at, (key, one)): (usize, (&Image, &Judged))| {
+            let fate = match (&asked.actions[at].change, &one.item) {
+                (None, _) => Fate::Stays,
+                (Some(_), Some(item)) => Fate::Replaced(item),
+                (Some(_), None) => Fate::Goes,
+            };
+            let is_first = asked.has_first && at == 0;
+            let item = PreparedItem { fate, is_first, request: asked.request, key };
+            // There are at most as many as a transaction has items.
+            (row_key(&self.margin, asked.transaction, first + at as u16), item.encode())
+        };
+        let standing = self.locks.standing();
+        let standing = Standing { prepared: standing.prepared + keys.len() as u32, ..standing };
+        let put = keys.iter().zip(judged).enumerate().map(row).collect();
+        let beside = Beside { put, standing: Some(standing), ..Beside::default() };
+        // Its entry, and each that follows, is later than the transaction's own time.
+        self.observe(asked.time);
+        let Some(proposal) = fitting(self.propose_many(&[], beside, reign), keys.len())? else {
+            return Ok(Said::Found(PreparedAs::Apart));
+        };
+        let is_known = asked.has_first || !self.errs(mistakes::NAME_IN_FIRST_GROUP_ONLY);
+        let token = if is_known { asked.request.0 } else { asked.transaction };
+        self.locks.lock(asked.transaction, token, first, keys, now_ns);
+        let size =
+            |(key, one): (&Image, &Judged)| WriteSize::of(key, one.before.as_deref(), one.item.as_deref());
+        if !keys.iter().zip(judged).map(size).all(WriteSize::fits_any_table) {
+            self.locks.pin_features(asked.transaction);
+        }
+        Ok(Said::Proposed(proposal, PreparedAs::Ready(findings)))
+    }
+}
+
+/// The item that a change leaves, if any. It passes every check that the commit will make.
+fn new_item(key: &[u8], change: Change<'_>, before: Option<&Image>) -> Result<Option<Vec<u8>>, WriteError> {
+    let Some((item, header)) = made_of(change, before)? else { return Ok(None) };
+    if matches!(change, Change::Update { .. }) {
+        checked(&item)?;
+    }
+    // The prepared row holds the key too.
+    check_row_bytes(item.len() + key.len() + ROW_OVERHEAD_BYTES)?;
+    let mut item = item.into_owned();
+    stamp_item(&mut item, header);
+    Ok(Some(item))
+}
+
+/// The proposal; nothing if its entry is too large, but fewer actions may fit into one.
+fn fitting(proposed: Result<Proposal, WriteError>, actions: usize) -> Result<Option<Proposal>, WriteError> {
+    match proposed {
+        Err(WriteError::Refused(Refused::TooLarge { .. })) if actions > 1 => Ok(None),
+        proposed => proposed.map(Some),
+    }
+}
+
+/// What there is to say of each action. As in DynamoDB, the first key attribute of a wrong type is the only fault that is
+/// told, and after that the first empty one. If it `shows_replaced`, the items that are replaced are told too: what a write
+/// costs in indexes depends on them.
+fn findings(actions: &[Action<'_>], judged: &[Judged], shows_replaced: bool) -> Vec<Finding> {
+    let is_empty = |one: &Judged| matches!(one.fault, FaultKind::EmptyIndexKey(_));
+    let only = judged.iter().position(|one| one.is_mistyped).or_else(|| judged.iter().position(is_empty));
+    let mut shown_bytes = 0;
+    let finding = |(at, (action, one)): (usize, (&Action<'_>, &Judged))| {
+        let kind = if only.is_none_or(|only| only == at) { one.fault.clone() } else { FaultKind::None };
+        let is_replaced = shows_replaced && action.change.is_some();
+        let shows_old = action.return_old_on_failure && (is_replaced || kind == FaultKind::ConditionFailed);
+        let old = one.before.as_ref().filter(|_| shows_old);
+        shown_bytes += old.map_or(0, |old| old.len());
+        let old = old.filter(|_| shown_bytes <= TOGETHER_BYTES_MAX).cloned();
+        Finding { kind, old, bytes: one.bytes }
+    };
+    actions.iter().zip(judged).enumerate().map(finding).collect()
+}

@@ -1,0 +1,266 @@
+//! What is due: items that have expired, and names of transactions that nobody needs any more.
+//!
+//! Rows in the margin say when, in the order of time. They are only a hint: what becomes of an item is decided by its
+//! newest image, under its latch. A split leaves them in the left half, also those of items that are in the right one.
+
+pub(crate) mod backfill;
+
+use crate::error::{ReadError, WriteError};
+use crate::format::features::Standing;
+use crate::mistakes;
+use crate::partition::multi_write::{Beside, Write};
+use crate::partition::{Image, Partition};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::aside::{Aside, Margin, is_item};
+use evenkeel_model::catalogue::duties::{Role, ledger};
+use evenkeel_model::changes::Cause;
+use evenkeel_model::limits::TOKENS_KEPT_MS;
+use evenkeel_model::{ArchivedAttributeValue, ItemView, Number, Slot, StoredHeader, TableId};
+use evenkeel_storage::RangeQuery;
+use std::rc::Rc;
+
+/// Items whose time was longer ago do not expire: DynamoDB takes that for a mistake. Five years, in milliseconds.
+pub(crate) const DUE_SINCE_MS_MAX: u64 = 5 * 365 * 24 * 3600 * 1000;
+/// Most bytes of items that one entry deletes: a stream keeps them in it.
+const ENTRY_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// Something that is to be deleted. The order is that of time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Due {
+    /// When, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// Its encoded key.
+    pub key: Vec<u8>,
+}
+
+/// What was done about what was due.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Swept {
+    /// How many items have expired.
+    pub expired: usize,
+    /// What comes next, whether it is due or not.
+    pub next: Option<Due>,
+    /// Keys of rows of the ledger that are due: their transactions must be finished first.
+    pub ledger: Vec<Vec<u8>>,
+    /// Whether something that was due could not be deleted yet.
+    pub is_left: bool,
+}
+
+/// What becomes of something that was to be deleted.
+enum Fate {
+    /// It is not there, or not due.
+    Gone,
+    /// It cannot be deleted now.
+    Stays,
+    /// The item has expired.
+    Expires(Image),
+    /// The same, and the transaction that it decides has to be finished first.
+    Settles,
+    /// The name of a transaction is not needed any more.
+    Forgotten,
+}
+
+impl Due {
+    /// The key of the row that says so.
+    pub(crate) fn row(&self, margin: &Margin) -> Vec<u8> {
+        due_key(margin, self.at_ms, &self.key)
+    }
+
+    fn parse(margin: &Margin, key: &[u8]) -> Option<Due> {
+        let (_, rest) = margin.parse(key).filter(|(kind, _)| *kind == Aside::Due)?;
+        let (at_ms, key) = rest.split_first_chunk()?;
+        Some(Due { at_ms: u64::from_be_bytes(*at_ms), key: key.to_vec() })
+    }
+}
+
+/// The key of the row that says when something is due, in milliseconds since the Unix epoch.
+pub(crate) fn due_key(margin: &Margin, at_ms: u64, key: &[u8]) -> Vec<u8> {
+    margin.key(Aside::Due, &[&at_ms.to_be_bytes()[..], key].concat())
+}
+
+/// When an item expires, in milliseconds since the Unix epoch, if it does. The attribute holds seconds. A fraction is
+/// rounded up to a whole second, so that no item expires early.
+pub(crate) fn due_ms(item: &ItemView<'_>, attribute: &str) -> Option<u64> {
+    let ttl = ttl_of(item, attribute)?;
+    match u64::try_from(&ttl) {
+        Ok(seconds) => seconds.checked_mul(1000),
+        // The extra millisecond makes a change to a whole TTL always write a due row: the old value may have none.
+        Err(_) => round_up_fraction(&ttl)?.checked_mul(1000)?.checked_add(1),
+    }
+}
+
+/// Whether an item expires at a time that is not a whole second.
+pub(crate) fn has_fraction(item: &ItemView<'_>, attribute: &str) -> bool {
+    ttl_of(item, attribute).is_some_and(|ttl| round_up_fraction(&ttl).is_some())
+}
+
+fn ttl_of(item: &ItemView<'_>, attribute: &str) -> Option<Number> {
+    let ArchivedAttributeValue::N(seconds) = &item.get(attribute)?.value else { return None };
+    Number::from_archived(seconds)
+}
+
+/// The next integer above a number; `None` if the number is whole, negative or too large.
+fn round_up_fraction(number: &Number) -> Option<u64> {
+    // Numbers print without an exponent and without trailing zeros.
+    number.to_string().split_once('.')?.0.parse::<u64>().ok()?.checked_add(1)
+}
+
+/// Until when the name of a transaction is kept, in milliseconds since the Unix epoch.
+pub(crate) fn kept_until_ms(token: StoredHeader) -> u64 {
+    token.timestamp.0 / 1_000_000 + TOKENS_KEPT_MS
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Whether anything here may be due at some time.
+    pub fn may_have_due(&self) -> bool {
+        let expires = self.work.newest().is_some_and(|task| task.table.duties.expiry.is_some());
+        expires || self.group.borrow().kept.standing.has_tokens
+    }
+
+    /// Deletes what was due before `now_ms`, in milliseconds since the Unix epoch, but no more than `most` rows, and
+    /// nothing that comes before `from`. Chosen when it returns.
+    ///
+    /// # Errors
+    /// See [`WriteError`].
+    pub async fn sweep(&self, reign: u64, from: &Due, now_ms: u64, most: usize) -> Result<Swept, WriteError> {
+        self.delay_write().await;
+        let applied = self.applied();
+        let mut rows = self.due_from(from, most + 1).await.map_err(WriteError::from_read)?;
+        let due = rows.iter().take(most).take_while(|due| due.at_ms <= now_ms).count();
+        let mut swept = Swept { next: rows.get(due).cloned(), ..Swept::default() };
+        if rows.is_empty() && *from == Due::default() {
+            swept.is_left = self.forget_tokens(reign, applied).await?;
+        }
+        rows.truncate(due);
+        let keys: Vec<Rc<[u8]>> = rows.iter().map(|due| Rc::from(&due.key[..])).collect();
+        let latches = self.latches.hold_all(&keys).await;
+        let (mut writes, mut beside, mut bytes) = (Vec::new(), Beside::default(), 0);
+        for (due, key) in rows.into_iter().zip(keys) {
+            match self.fate(&due, &key, now_ms).await? {
+                Fate::Gone => beside.delete.push(due.row(&self.margin)),
+                Fate::Stays => swept.is_left = true,
+                Fate::Settles => swept.ledger.push(due.key),
+                Fate::Forgotten => beside.delete.extend([due.row(&self.margin), due.key]),
+                Fate::Expires(image) if bytes > 0 && bytes + image.len() > ENTRY_BYTES_MAX => {
+                    swept.next = Some(due);
+                    break;
+                }
+                Fate::Expires(image) => {
+                    bytes += image.len();
+                    writes.push(Write { key, before: Some(image), item: None, cause: Cause::Expiry });
+                }
+            }
+        }
+        if writes.is_empty() && beside.delete.is_empty() {
+            return Ok(swept);
+        }
+        swept.expired = writes.len();
+        let proposal = self.propose_many(&writes, beside, reign)?;
+        drop(latches);
+        self.chosen(proposal).await?;
+        Ok(swept)
+    }
+
+    /// What is to be deleted here, from something on.
+    async fn due_from(&self, from: &Due, most: usize) -> Result<Vec<Due>, ReadError> {
+        let (_, upper) = self.margin.rows(Aside::Due);
+        let (lower, upper) = (from.row(&self.margin), Some(upper));
+        let rows = RangeQuery { lower, upper, reverse: false, items_max: most, bytes_max: usize::MAX };
+        let page = self.engine.range(self.row.id, rows).await.map_err(|error| self.cannot_read(error))?;
+        Ok(page.items.iter().filter_map(|(key, _)| Due::parse(&self.margin, key)).collect())
+    }
+
+    /// What becomes of something whose latch is held.
+    async fn fate(&self, due: &Due, key: &Rc<[u8]>, now_ms: u64) -> Result<Fate, WriteError> {
+        if !self.row.owns(key) {
+            return Ok(Fate::Gone);
+        }
+        if self.locks.holds(key) {
+            return Ok(Fate::Stays);
+        }
+        let newest = self.newest(key).await.map_err(WriteError::from_read)?;
+        let Some(image) = newest.image else { return Ok(Fate::Gone) };
+        if !is_item(key) {
+            let is_over = kept_until_ms(StoredHeader::read(&image)?) <= now_ms;
+            return Ok(if is_over { Fate::Forgotten } else { Fate::Stays });
+        }
+        let Some(task) = self.work.newest() else { return Ok(Fate::Gone) };
+        let (item, expiry) = (ItemView::parse(&image)?, task.table.duties.expiry.as_ref());
+        let ignores_fractions = self.errs(mistakes::FRACTIONAL_TTL_IGNORED);
+        let expiry = expiry.filter(|expiry| !(ignores_fractions && has_fraction(&item, &expiry.attribute)));
+        let is_due = expiry.and_then(|expiry| due_ms(&item, &expiry.attribute)) == Some(due.at_ms);
+        if !is_due && !self.errs(mistakes::EXPIRY_UNCHECKED) {
+            return Ok(Fate::Gone);
+        }
+        Ok(match task.table.duties.role {
+            Role::Ledger if item.get(ledger::STATE).is_some() => Fate::Settles,
+            // The claim of a request token. There is one per transaction, so the TTL rate limit must not apply.
+            Role::Ledger => Fate::Forgotten,
+            Role::Table | Role::Index => Fate::Expires(image),
+        })
+    }
+
+    /// Nothing is due here, as of a slot. So there are no names of transactions either, unless a walk may still find
+    /// some, and the log should say so. Yields whether that has to be looked at again.
+    async fn forget_tokens(&self, reign: u64, applied: Slot) -> Result<bool, WriteError> {
+        if !self.locks.standing().has_tokens {
+            return Ok(false);
+        }
+        let head = self.head(reign).await.map_err(WriteError::from_read)?;
+        if head.is_some_and(|head| head.walks.iter().any(|walk| walk.index == TableId(0))) {
+            return Ok(false);
+        }
+        let is_latest = self.applied() == applied && self.group.borrow().replica.end().slot == applied;
+        if !is_latest || self.locks.are_any() {
+            return Ok(true);
+        }
+        let standing = Some(Standing { has_tokens: false, ..self.locks.standing() });
+        let proposal = self.propose_many(&[], Beside { standing, ..Beside::default() }, reign)?;
+        self.locks.note_tokens(false);
+        self.chosen(proposal).await?;
+        Ok(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::hex::Hex;
+    use evenkeel_model::{AttributeValue, Attributes, encode_item};
+
+    #[test]
+    fn the_keys_of_what_is_due_are_frozen_and_sort_by_time() {
+        let margin = Margin::of(&[7; 8]);
+        let due = Due { at_ms: 0x0102, key: vec![8, 9] };
+        let row = due.row(&margin);
+        assert_eq!(Hex(&row).to_string(), "07070707070707070000000600000000000001020809");
+        assert_eq!(Due::parse(&margin, &row), Some(due.clone()));
+        assert!(due.row(&margin) < Due { at_ms: 0x0103, key: Vec::new() }.row(&margin));
+        assert_eq!(Due::parse(&margin, &margin.key(Aside::Change, &[0; 10])), None);
+    }
+
+    #[test]
+    fn a_ttl_is_a_number_of_seconds_rounded_up() {
+        let number = |text: &str| AttributeValue::N(Number::parse(text).unwrap());
+        for (value, expected) in [
+            (number("1700000000"), Some(1_700_000_000_000)),
+            (number("0"), Some(0)),
+            (number("-1"), None),
+            (number("1700000000.5"), Some(1_700_000_001_001)),
+            (number("1700000000.000"), Some(1_700_000_000_000)),
+            (number("1.7e9"), Some(1_700_000_000_000)),
+            (number("1.70000000025E+9"), Some(1_700_000_001_001)),
+            (number("1700000000.0000000000000000000000000001"), Some(1_700_000_001_001)),
+            (number("1e-130"), Some(1001)),
+            (number("-0.5"), None),
+            (number("18446744073709551615.5"), None),
+            (number("1e30"), None),
+            (AttributeValue::S("1700000000".to_owned()), None),
+        ] {
+            let item = encode_item(&Attributes::from_iter([("until", value)]));
+            assert_eq!(due_ms(&ItemView::check(&item).unwrap(), "until"), expected);
+        }
+        let other = encode_item(&Attributes::from_iter([("since", number("5"))]));
+        assert_eq!(due_ms(&ItemView::check(&other).unwrap(), "until"), None);
+    }
+}
