@@ -9,9 +9,9 @@
 
 use crate::closing::Closing;
 use crate::form::Item;
-use crate::limits::{BODY_BYTES_MAX, GETS_MAX, PAGES_WAITING_MAX, PUTS_MAX, REBUILD_BYTES_MAX, REBUILDS_MAX};
+use crate::limits::PAGES_WAITING_MAX;
 use crate::names::{BaseName, Folder};
-use crate::patient::Health;
+use crate::patient::{CourierLimits, Health};
 use crate::plan::Plan;
 use crate::runner::Runner;
 use crate::tidy::{Tidied, Window};
@@ -22,34 +22,6 @@ use evenkeel_host::{Listed, ObjectError};
 use evenkeel_model::ClusterId;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
-
-/// How much is under way at the same time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CourierLimits {
-    /// Objects that are being stored.
-    pub puts_max: usize,
-    /// Objects that are being read.
-    pub gets_max: usize,
-    /// Bytes of all of them.
-    pub body_bytes_max: usize,
-    /// Contents that are being rebuilt.
-    pub rebuilds_max: usize,
-    /// Memory of each.
-    pub rebuild_bytes_max: usize,
-}
-
-impl Default for CourierLimits {
-    /// Those of a node.
-    fn default() -> CourierLimits {
-        CourierLimits {
-            puts_max: PUTS_MAX,
-            gets_max: GETS_MAX,
-            body_bytes_max: BODY_BYTES_MAX,
-            rebuilds_max: REBUILDS_MAX,
-            rebuild_bytes_max: REBUILD_BYTES_MAX,
-        }
-    }
-}
 
 /// Takes what came of a request.
 pub(crate) type Answer<T, E> = oneshot::Sender<Result<T, E>>;

@@ -1,11 +1,11 @@
 //! The end of the way from cores that speaks to the object store. It runs on a thread of its own.
 
 use crate::base::{BaseWriter, Shelf};
-use crate::courier::{Answer, CourierLimits, Request, Shared};
+use crate::courier::{Answer, Request, Shared};
 use crate::form::{FormFault, Item, open};
 use crate::limits::TIDY_LISTS_PER_SECOND;
 use crate::names::{BaseName, Folder};
-use crate::patient::Patient;
+use crate::patient::{CourierLimits, Patient};
 use crate::plan::{Archive, Plan};
 use crate::tidy::Retention;
 use crate::wanted::{Lacking, RebuildError, Rebuilt, Until, Wanted};

@@ -10,7 +10,6 @@
 //! The crate knows nothing of replication, of tables as users see them, of sockets or of the kernel.
 
 mod attribution;
-mod bytes;
 mod clip;
 pub mod engine;
 pub mod error;
@@ -26,6 +25,8 @@ mod table;
 pub mod tree;
 pub mod wal;
 
+use evenkeel_record::bytes;
+
 pub use attribution::{Attribution, attributed};
 pub use engine::{
     CheckpointError, Child, Counts, Cut, Damage, Engine, EngineConfig, EngineStatistics, Entry, Installed,
@@ -36,10 +37,11 @@ pub use engine::{
 pub use error::{
     AdoptError, OpenError, PartitionError, ReadError, Refused, Shared, TooManyFrozen, WalFailed,
 };
+pub use evenkeel_record::{PayloadView, note};
 pub use history::LogEnd;
 pub use partition::Missing;
 pub use tree::{Limits, TreeError, item_hash};
 pub use wal::frame::{
     DUTIES_FROM, FRAME_VERSION as LOG_VERSION, FRAME_VERSION_MIN as LOG_VERSION_MIN, SPLITS_FROM,
 };
-pub use wal::{Durable, Gap, WalConfig, refuse_later, split::read_split, view::PayloadView};
+pub use wal::{Durable, Gap, WalConfig, refuse_later, split::read_split};

@@ -2,8 +2,8 @@
 
 use crate::config::ArchiveSection;
 use bytes::Bytes;
-use evenkeel_archive::names::{self, job_in};
-use evenkeel_archive::{RebuildError, Wanted, check_chain};
+use evenkeel_archive_format::names::{self, job_in};
+use evenkeel_archive_format::{RebuildError, Wanted, check_chain};
 use evenkeel_client::Client;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_host::together::at_most;

@@ -15,6 +15,8 @@ use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, Place, 
 use smallvec::SmallVec;
 use std::rc::Rc;
 
+pub use evenkeel_record::{Operation, Position};
+
 /// How a shard's engine is set up.
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
@@ -113,16 +115,6 @@ pub struct Cut {
     pub frames_whole: u64,
 }
 
-/// A place in a partition's log: a slot and the chained checksum of the entry there, which also covers everything
-/// before it. Slot 0 is the beginning.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Position {
-    /// The slot.
-    pub slot: Slot,
-    /// The entry's checksum; 0 at the beginning.
-    pub checksum: u128,
-}
-
 /// A partition as the log describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveredPartition {
@@ -217,23 +209,6 @@ pub struct Newest {
     pub image: Option<Rc<[u8]>>,
     /// The entry that wrote this image, if it is not applied yet.
     pub pending: Option<Slot>,
-}
-
-/// A change of one item.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Operation {
-    /// The item is now `image`.
-    Put {
-        /// The encoded key.
-        key: Rc<[u8]>,
-        /// The stored item.
-        image: Rc<[u8]>,
-    },
-    /// The item is gone.
-    Delete {
-        /// The encoded key.
-        key: Rc<[u8]>,
-    },
 }
 
 /// A range of keys to read, one page at a time.

@@ -22,7 +22,6 @@ use evenkeel_model::{
     item::{is_aside, stored_item_bytes},
     limits::ENCODED_KEY_BYTES_MAX,
 };
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 /// A page filled to less than its size divided by this is joined with the next one.
 const UNDERFULL_PART: usize = 4;
@@ -190,7 +189,7 @@ fn item_cost(key_bytes: usize, image_bytes: usize) -> usize {
 /// The contribution of one item to the sums of the pages above. Its hash covers key and stored image, which
 /// are the same on all members of a group. What stands beside items is none, but is hashed too.
 pub(super) fn sums_of(key: &[u8], image: &[u8]) -> Sums {
-    let hash = xxh3_128_with_seed(image, xxh3_64(key));
+    let hash = super::item_hash(key, image);
     Sums { items: u64::from(!is_aside(image)), bytes: stored_item_bytes(image), hash }
 }
 

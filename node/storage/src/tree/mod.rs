@@ -44,11 +44,7 @@ use inner::InnerView;
 use leaf::LeafView;
 use page::{PageHeader, PageView};
 
-/// What an item adds to the content hash of a partition ([`Mark::content_hash`](crate::Mark::content_hash)), which is the
-/// sum of these modulo 2^128.
-pub fn item_hash(key: &[u8], image: &[u8]) -> u128 {
-    builder::sums_of(key, image).hash
-}
+pub use evenkeel_record::item_hash;
 
 /// Sizes of pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,15 +14,14 @@ pub(crate) mod index;
 mod later;
 pub(crate) mod log;
 pub(crate) mod reader;
-pub mod record;
 pub(crate) mod recovery;
 pub(crate) mod salvage;
 pub(crate) mod segment;
 pub(crate) mod split;
-pub(crate) mod view;
 pub(crate) mod writer;
 
 pub use commit::Durable;
+pub use evenkeel_record::record;
 pub use later::refuse_later;
 pub use recovery::Gap;
 
@@ -37,6 +36,8 @@ use evenkeel_host::BLOCK_BYTES;
 use frame::FRAME_HEADER_BYTES;
 use record::{OPERATION_HEADER_BYTES, OPERATIONS_HEADER_BYTES, record_bytes};
 use std::time::Duration;
+
+const _: () = assert!(FRAME_HEADER_BYTES.is_multiple_of(record::RECORD_ALIGN_BYTES));
 
 /// Configuration of the log. [`WalConfig::new`] fills in the values for production.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use super::{ANSWER_BYTES, Call};
 use crate::answer::{Answer, api_error, malformed};
 use crate::archive::{Archive, Sought, new_id, now_ms, store_error};
 use bytes::Bytes;
-use evenkeel_archive::names::backups;
+use evenkeel_archive_format::names::backups;
 use evenkeel_client::{Error, TableStatus};
 use evenkeel_dynamodb::reply::{self, BackupDescription};
 use evenkeel_dynamodb::request::{self, no_such_job};

@@ -3,7 +3,7 @@
 use super::{ANSWER_BYTES, Call};
 use crate::answer::{Answer, api_error};
 use crate::archive::{Archive, store_error, unavailable};
-use evenkeel_archive::gaps::{Span, lacking};
+use evenkeel_archive_format::gaps::{Span, lacking};
 use evenkeel_client::{Error, RecoveryChange};
 use evenkeel_dynamodb::reply::{self, ContinuousBackups};
 use evenkeel_dynamodb::request::{DescribeOfTable, UpdateContinuousBackups};

@@ -6,7 +6,7 @@ use super::recovery::{self, backing_up, exists, ms_of, timestamp};
 use super::tables::created;
 use crate::answer::{Answer, api_error};
 use crate::archive::unavailable;
-use evenkeel_archive::gaps::{Gap, Span};
+use evenkeel_archive_format::gaps::{Gap, Span};
 use evenkeel_client::{CreateTable, Error, RestoreTable};
 use evenkeel_dynamodb::reply::{ContinuousBackups, RestoreSource, table_arn, time_text};
 use evenkeel_dynamodb::request::{self, Overrides, RestoredTable, WithoutEffect};

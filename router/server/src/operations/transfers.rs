@@ -6,8 +6,8 @@ use super::{ANSWER_BYTES, Call, tables};
 use crate::answer::Answer;
 use crate::archive::{new_id, now_ms};
 use crate::transfers::{ExportOrder, ImportOrder, Jobs, begin};
-use evenkeel_archive::gaps::Gap;
-use evenkeel_archive::names::JobKind;
+use evenkeel_archive_format::gaps::Gap;
+use evenkeel_archive_format::names::JobKind;
 use evenkeel_dynamodb::reply::{
     self, ContinuousBackups, ExportState, ImportState, JobStatus, Moment, table_arn, table_uuid, time_text,
 };

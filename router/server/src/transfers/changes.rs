@@ -1,6 +1,6 @@
 //! What has become of items between two times.
 
-use evenkeel_archive::Item;
+use evenkeel_archive_format::Item;
 use evenkeel_model::aside::is_item;
 use evenkeel_model::item::HEADER_BYTES;
 use std::cmp::Ordering;

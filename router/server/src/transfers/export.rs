@@ -4,7 +4,7 @@ use super::changes::{Items, merge};
 use super::running::{Calm, Running, calm};
 use crate::answer::told;
 use crate::archive::now_ms;
-use evenkeel_archive::{Item, RebuildError, Wanted, rebuild};
+use evenkeel_archive_format::{Item, RebuildError, Wanted, rebuild};
 use evenkeel_client::{Client, TableCut};
 use evenkeel_dynamodb::reply::{ExportState, Failure, Moment};
 use evenkeel_dynamodb::request::ExportFormat;

@@ -1,7 +1,7 @@
 //! What is known of exports and imports, as the archive keeps it.
 
 use crate::archive::{Archive, Sought, now_ms, store_error};
-use evenkeel_archive::names::{JobKind, jobs};
+use evenkeel_archive_format::names::{JobKind, jobs};
 use evenkeel_dynamodb::request::{Asked, ListJobs};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_host::{ObjectError, Objects};

@@ -3,8 +3,8 @@
 use super::export::failure;
 use super::record::{Jobs, Record};
 use crate::archive::{Archive, now_ms, store_error};
-use evenkeel_archive::names::JobKind;
-use evenkeel_archive::{CourierLimits, Patient};
+use evenkeel_archive_format::names::JobKind;
+use evenkeel_archive_format::{CourierLimits, Patient};
 use evenkeel_dynamodb::reply::{ExportState, Failure, ImportState, JobStatus, Moment, described};
 use evenkeel_dynamodb::request::Asked;
 use evenkeel_dynamodb::{ApiError, ErrorKind};

@@ -4,8 +4,8 @@ use super::{carried_out, throughput};
 use crate::archive::{Archive, now_ms};
 use crate::config::ArchiveSection;
 use crate::throughput::Throughput;
-use evenkeel_archive::form::Parts;
-use evenkeel_archive::names::Folder;
+use evenkeel_archive_format::form::Parts;
+use evenkeel_archive_format::names::Folder;
 use evenkeel_client::testing::Cluster;
 use evenkeel_client::{Client, CreateTable, KeyType, TableStatus};
 use evenkeel_dynamodb::Operation;
@@ -16,7 +16,7 @@ use evenkeel_model::{
     AttributeValue, ClusterId, Generation, KeyValue, Part, PartitionId, Slot, Source, TableId, Timestamp,
     encode_item,
 };
-use evenkeel_storage::Position;
+use evenkeel_record::Position;
 use evenkeel_wire::message::{Recovery, TableCut};
 use evenkeel_wire::{Kind, Refusal, RefusalCode};
 use serde_json::{Value, json};

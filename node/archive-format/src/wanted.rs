@@ -4,7 +4,7 @@ use crate::form::FormFault;
 use crate::names::{BaseName, Folder};
 use evenkeel_host::ObjectError;
 use evenkeel_model::{PartitionId, Slot, Source, Timestamp};
-use evenkeel_storage::Position;
+use evenkeel_record::Position;
 use std::collections::BTreeSet;
 
 /// Content that is wanted from an archive.
@@ -54,7 +54,7 @@ pub struct Rebuilt {
     pub at: Position,
     /// The greatest timestamp up to there.
     pub time: Timestamp,
-    /// The sum of the items' hashes ([`item_hash`](evenkeel_storage::item_hash)).
+    /// The sum of the items' hashes ([`item_hash`](evenkeel_record::item_hash)).
     pub hash: u128,
     /// How many items there were.
     pub items: u64,

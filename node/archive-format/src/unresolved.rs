@@ -8,7 +8,7 @@ use crate::wanted::RebuildError;
 use evenkeel_host::Objects;
 use evenkeel_model::aside::{Aside, kind_of};
 use evenkeel_model::{StoredHeader, Timestamp};
-use evenkeel_storage::PayloadView;
+use evenkeel_record::PayloadView;
 use std::collections::BTreeMap;
 
 /// When each prepared row was written, by key.

@@ -10,8 +10,8 @@ use crate::runs::Newest;
 use crate::wanted::Wanted;
 use bytes::Bytes;
 use evenkeel_host::Objects;
-use evenkeel_storage::wal::record::{RecordHeader, RecordKind, RecordView, stored_checksum};
-use evenkeel_storage::{PayloadView, Position};
+use evenkeel_record::record::{RecordHeader, RecordKind, RecordView, stored_checksum};
+use evenkeel_record::{PayloadView, Position};
 
 /// Keys from one on, up to another one.
 pub(super) struct Range {

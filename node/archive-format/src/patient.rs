@@ -3,8 +3,9 @@
 //! Stores fail for seconds all the time. Whatever is built of many calls would never come to an end if each of them had
 //! to succeed at once.
 
-use crate::courier::CourierLimits;
-use crate::limits::{PART_BYTES, TRIED_FOR};
+use crate::limits::{
+    BODY_BYTES_MAX, GETS_MAX, PART_BYTES, PUTS_MAX, REBUILD_BYTES_MAX, REBUILDS_MAX, TRIED_FOR,
+};
 use bytes::Bytes;
 use evenkeel_host::{Listed, ObjectError, Objects, Runtime};
 use std::rc::Rc;
@@ -20,6 +21,34 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const ATTEMPTS_MIN: u32 = 3;
 /// How often the log of the process repeats what a failing store says, in milliseconds.
 const TOLD_EVERY_MS: u64 = 60_000;
+
+/// How much is under way at the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CourierLimits {
+    /// Objects that are being stored.
+    pub puts_max: usize,
+    /// Objects that are being read.
+    pub gets_max: usize,
+    /// Bytes of all of them.
+    pub body_bytes_max: usize,
+    /// Contents that are being rebuilt.
+    pub rebuilds_max: usize,
+    /// Memory of each.
+    pub rebuild_bytes_max: usize,
+}
+
+impl Default for CourierLimits {
+    /// Those of a node.
+    fn default() -> CourierLimits {
+        CourierLimits {
+            puts_max: PUTS_MAX,
+            gets_max: GETS_MAX,
+            body_bytes_max: BODY_BYTES_MAX,
+            rebuilds_max: REBUILDS_MAX,
+            rebuild_bytes_max: REBUILD_BYTES_MAX,
+        }
+    }
+}
 
 /// An object store, asked with patience. A clone shares the limits.
 #[derive(Clone)]
@@ -43,7 +72,7 @@ struct Gate {
 
 /// Whether an object store does its work, for whoever asks on another thread.
 #[derive(Debug, Default)]
-pub(crate) struct Health(Mutex<Trouble>);
+pub struct Health(Mutex<Trouble>);
 
 #[derive(Debug, Default)]
 struct Trouble {
@@ -82,7 +111,7 @@ impl<O: Objects, R: Runtime> Patient<O, R> {
     }
 
     /// The same for somebody who wants to know how the store is doing.
-    pub(crate) fn watched(store: O, runtime: R, limits: CourierLimits, health: Arc<Health>) -> Patient<O, R> {
+    pub fn watched(store: O, runtime: R, limits: CourierLimits, health: Arc<Health>) -> Patient<O, R> {
         let CourierLimits { puts_max, gets_max, body_bytes_max, .. } = limits;
         let [puts, gets, bodies] = [puts_max, gets_max, body_bytes_max].map(Semaphore::new);
         let gate = Rc::new(Gate { puts, gets, bodies, body_bytes_max, health });
@@ -90,7 +119,7 @@ impl<O: Objects, R: Runtime> Patient<O, R> {
     }
 
     /// Another handle, which asks for names only so often in a second.
-    pub(crate) fn listing_slowly(&self, lists_per_second: u64) -> Patient<O, R> {
+    pub fn listing_slowly(&self, lists_per_second: u64) -> Patient<O, R> {
         Patient { list_pause: Duration::from_secs(1) / lists_per_second as u32, ..self.clone() }
     }
 

@@ -13,12 +13,12 @@ use crate::wanted::{Lacking, RebuildError, Until, Wanted};
 use chain::Names;
 use evenkeel_host::{Mistake, ObjectError, Objects, Stored};
 use evenkeel_model::{Slot, Timestamp};
-use evenkeel_storage::Position;
+use evenkeel_record::Position;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 
-pub(crate) use chain::Joint;
+pub use chain::Joint;
 
 /// Bases and logs that lead to what is wanted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,8 @@ pub fn cover(names: &[LogName], first: Slot, last: Slot) -> bool {
 }
 
 /// An archive, for those that read it.
-pub(crate) struct Archive<'a, O> {
+pub struct Archive<'a, O> {
+    /// The store that holds it.
     pub store: &'a O,
     /// The mistakes that are made with it.
     pub errs: &'a dyn Fn(Mistake) -> bool,
@@ -71,6 +72,7 @@ fn never(_: Mistake) -> bool {
 }
 
 impl<'a, O: Objects> Archive<'a, O> {
+    /// The archive in this store, without mutants.
     pub fn of(store: &'a O) -> Archive<'a, O> {
         Archive { store, errs: &never }
     }

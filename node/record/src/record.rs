@@ -46,8 +46,8 @@
 //! entry before (0 for the first) and the payload. It chains the entries of a partition. The ballot is left out, so an
 //! entry accepted again under a newer ballot stays the same entry.
 
+use crate::Operation;
 use crate::bytes::{u16_at, u32_at, u64_at, u128_at};
-use crate::engine::Operation;
 use evenkeel_model::{Ballot, Generation, PartitionId, Slot, Timestamp};
 use std::rc::Rc;
 use xxhash_rust::xxh3::Xxh3;
@@ -64,7 +64,6 @@ pub const OPERATION_HEADER_BYTES: usize = 8;
 const CHECKSUM_AT: usize = 48;
 const _: () = assert!(CHECKSUM_AT + size_of::<u128>() == RECORD_HEADER_BYTES);
 const _: () = assert!(RECORD_HEADER_BYTES.is_multiple_of(RECORD_ALIGN_BYTES));
-const _: () = assert!(super::frame::FRAME_HEADER_BYTES.is_multiple_of(RECORD_ALIGN_BYTES));
 
 /// The lag of a record that does not say how far the log was chosen.
 const LAG_UNKNOWN: u16 = u16::MAX;
@@ -142,11 +141,13 @@ pub struct RecordFault {
 }
 
 /// Bytes of a record with a payload of `payload_bytes`, padding included.
+#[inline]
 pub const fn record_bytes(payload_bytes: usize) -> usize {
     RECORD_HEADER_BYTES + payload_bytes.next_multiple_of(RECORD_ALIGN_BYTES)
 }
 
 /// Bytes of the payload of an entry.
+#[inline]
 pub fn payload_bytes(operations: &[Operation], note: &[u8]) -> usize {
     let each = |operation: &Operation| {
         let (_, key, image) = operation_parts(operation);
@@ -230,6 +231,7 @@ fn lag(header: &RecordHeader) -> u16 {
 }
 
 /// Writes the payload of an entry into `bytes`, which must be exactly as long as [`payload_bytes`] says.
+#[inline]
 pub fn write_payload(bytes: &mut [u8], operations: &[Operation], note: &[u8]) {
     let mut rest = place(bytes, &operations_header(operations, note));
     for operation in operations {

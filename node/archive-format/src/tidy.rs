@@ -169,7 +169,8 @@ impl Retention {
         self.run_on(&Archive::of(store), windows, others_from_ms, now_ms).await
     }
 
-    pub(crate) async fn run_on(
+    /// As [`Retention::run`], on an archive that may have mutants.
+    pub async fn run_on(
         &mut self,
         archive: &Archive<'_, impl Objects>,
         windows: &[Window],

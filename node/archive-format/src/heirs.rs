@@ -7,9 +7,9 @@ use crate::wanted::RebuildError;
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{ClusterId, Slot};
-use evenkeel_partition::halves_of;
-use evenkeel_storage::PayloadView;
-use evenkeel_storage::wal::record::RecordView;
+use evenkeel_record::PayloadView;
+use evenkeel_record::note::halves_of;
+use evenkeel_record::record::RecordView;
 
 /// The rows of the partitions that have come of one by splits, in the order of their keys; its own row if it was never
 /// split.

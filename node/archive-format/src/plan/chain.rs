@@ -8,13 +8,13 @@ use crate::names::{BaseName, Folder, LogName};
 use crate::wanted::Until;
 use evenkeel_host::Stored;
 use evenkeel_model::{Slot, Timestamp};
-use evenkeel_storage::Position;
+use evenkeel_record::Position;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// An entry, by its slot and checksum, and a log that has another one in that slot.
-pub(crate) type Joint = (Slot, u128, LogName);
+pub type Joint = (Slot, u128, LogName);
 
 /// An entry, by its slot and checksum, and whether it is known to be the last one because the partition was split.
 pub(super) type Place = (Slot, u128, bool);

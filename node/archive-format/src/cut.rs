@@ -13,9 +13,9 @@
 use crate::wanted::Until;
 use evenkeel_model::aside::{Aside, kind_of};
 use evenkeel_model::{StoredHeader, Timestamp, stamp_item};
-use evenkeel_partition::decided_in;
-use evenkeel_storage::wal::record::RecordHeader;
-use evenkeel_storage::{PayloadView, Position};
+use evenkeel_record::note::decided_in;
+use evenkeel_record::record::RecordHeader;
+use evenkeel_record::{PayloadView, Position};
 use std::collections::BTreeSet;
 
 /// The last entry that belongs to content, and what is open there.
@@ -111,8 +111,8 @@ mod tests {
     use evenkeel_model::aside::Margin;
     use evenkeel_model::item::{HEADER_BYTES, outline};
     use evenkeel_model::{Ballot, Generation, PartitionId, Slot};
-    use evenkeel_storage::Operation;
-    use evenkeel_storage::wal::record::{RecordKind, payload_bytes, write_payload};
+    use evenkeel_record::Operation;
+    use evenkeel_record::record::{RecordKind, payload_bytes, write_payload};
     use std::rc::Rc;
 
     /// A note that says how many items wait, and when that was decided what the entry commits.

@@ -19,7 +19,7 @@ use evenkeel_host::together::at_most;
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::aside::kind_of;
 use evenkeel_model::item::stored_item_bytes;
-use evenkeel_storage::item_hash;
+use evenkeel_record::item_hash;
 use reading::Reading;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -79,7 +79,7 @@ impl From<MergeFault> for Fault {
 }
 
 /// Entries that are missing after a corrupt object was excluded are blamed on that object.
-pub(crate) fn cause(error: RebuildError, corrupt: Option<RebuildError>) -> RebuildError {
+pub fn cause(error: RebuildError, corrupt: Option<RebuildError>) -> RebuildError {
     corrupt.filter(|_| matches!(error, RebuildError::Lacking(_))).unwrap_or(error)
 }
 

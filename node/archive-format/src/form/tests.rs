@@ -2,8 +2,8 @@
 
 use super::*;
 use evenkeel_model::hex::Hex;
-use evenkeel_storage::Operation;
-use evenkeel_storage::wal::record::{RecordKind, payload_bytes, stored_checksum, write_payload};
+use evenkeel_record::Operation;
+use evenkeel_record::record::{RecordKind, payload_bytes, stored_checksum, write_payload};
 use proptest::prelude::*;
 use std::rc::Rc;
 

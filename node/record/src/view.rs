@@ -45,8 +45,8 @@ impl<'a> PayloadView<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::Operation;
-    use crate::wal::record::{payload_bytes, read_payload, write_payload};
+    use crate::Operation;
+    use crate::record::{payload_bytes, read_payload, write_payload};
     use proptest::prelude::*;
     use std::rc::Rc;
 

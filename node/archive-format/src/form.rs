@@ -30,11 +30,11 @@ use crate::names::{BaseName, Folder, LogName, PartName};
 use bytes::Bytes;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::{Ballot, ClusterId, Generation, PartitionId, Slot, TableId, Timestamp};
-use evenkeel_partition::halves_of;
-use evenkeel_storage::wal::record::{
+use evenkeel_record::note::halves_of;
+use evenkeel_record::record::{
     RecordFault, RecordHeader, RecordView, read_record, record_bytes, write_record,
 };
-use evenkeel_storage::{PayloadView, Position, item_hash};
+use evenkeel_record::{PayloadView, Position, item_hash};
 use std::iter::from_fn;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -210,12 +210,12 @@ pub fn encode_log(
 }
 
 /// How long the object is that holds so many bytes of records.
-pub(crate) const fn log_object_bytes(record_bytes: usize) -> usize {
+pub const fn log_object_bytes(record_bytes: usize) -> usize {
     HEADER_BYTES + LOG_HEADER_BYTES + record_bytes
 }
 
 /// As [`encode_log`], in a piece of memory that may have served before.
-pub(crate) fn encode_log_in(
+pub fn encode_log_in(
     mut object: Vec<u8>,
     folder: Folder,
     generation: Generation,

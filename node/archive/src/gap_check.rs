@@ -1,0 +1,30 @@
+//! Rejects restore points that fall in a gap.
+
+use crate::archiver::{Archiver, Unfinished};
+use crate::gaps::{Gap, lacking};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::time::time_text;
+use evenkeel_model::{TableId, Timestamp};
+
+const NS_PER_MS: u64 = 1_000_000;
+
+impl<D: Disk, R: Runtime> Archiver<D, R> {
+    /// Refuses a cut of a table as of a time that is in a gap: what it held then cannot be restored. If somebody wants what
+    /// it holds now, the same order will do later: an archive that begins with a partition has it from that moment on.
+    ///
+    /// # Errors
+    /// See [`Unfinished`].
+    pub async fn refuse_gap(&self, table: TableId, time: Timestamp, is_now: bool) -> Result<(), Unfinished> {
+        let list = async |folder: String, after: String| self.courier.list(folder, after).await;
+        let gaps = lacking((self.cluster, table), list).await;
+        let gaps = gaps.map_err(|error| Unfinished::UnderWay(error.to_string()))?;
+        let at_ms = time.0 / NS_PER_MS;
+        let Some(gap) = Gap::at(&gaps, at_ms) else { return Ok(()) };
+        if is_now {
+            let text = "archiving has just restarted for part of the table";
+            return Err(Unfinished::UnderWay(text.to_owned()));
+        }
+        let at = time_text(at_ms);
+        Err(Unfinished::Failed(format!("'{at}' is in a gap of the table's archive, which {gap}")))
+    }
+}
