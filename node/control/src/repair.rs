@@ -96,7 +96,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             Step::Replace { lost, to, kind, .. } => {
                 // Whoever reads this wants to tell healing from moves.
                 let is_log = |seat: &Seat| seat.member == lost && seat.kind == MemberKind::Log;
-                let was = if row.replicas.iter().any(is_log) { "log replica" } else { "copy" };
+                let was = if row.replicas.iter().any(is_log) { "log replica" } else { "storage replica" };
                 tracing::debug!(
                     "partition {partition} gets a new replica on {to}, replacing member {lost} ({was})"
                 );

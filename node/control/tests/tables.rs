@@ -199,7 +199,7 @@ fn a_node_is_drained_and_kept_on_and_not_removed_while_it_is_needed() {
     assert_eq!((world.life(), draining.nodes[0].life), (NodeLife::Draining, NodeLife::Draining));
     assert_eq!(draining.healing.map(|healing| (healing.left, healing.total)), Some((1, 1)));
     let refused = world.change(1, NodeChange::Remove).unwrap_err().to_string();
-    assert!(refused.starts_with("node 1 cannot be removed: it holds 1 copy"), "{refused}");
+    assert!(refused.starts_with("node 1 cannot be removed: it holds 1 replica"), "{refused}");
     world.change(1, NodeChange::KeepOn).unwrap();
     assert_eq!((world.life(), describe().healing), (NodeLife::Up, None));
 

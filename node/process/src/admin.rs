@@ -1,5 +1,6 @@
 //! The admin endpoint: `/metrics` in Prometheus' text form, `/livez`, `/readyz`, and `/status` as JSON.
 
+use crate::aliases::with_standard_metrics;
 use crate::guard::Guard;
 use crate::readiness::Readiness;
 use crate::status::Status;
@@ -74,7 +75,7 @@ fn page(admin: &Admin, request: &Asked) -> Response<Full<Bytes>> {
     let (status, body) = match (&request.method, request.uri.path()) {
         (&Method::GET, "/metrics") => {
             usage::measure(admin.readiness.get().is_ok());
-            (StatusCode::OK, (admin.metrics)())
+            (StatusCode::OK, with_standard_metrics((admin.metrics)()))
         }
         (&Method::GET, "/livez") => match admin.status.moves() {
             Ok(()) => (StatusCode::OK, "alive\n".to_owned()),

@@ -1,5 +1,6 @@
 //! What becomes of a configuration that a process reads again while it runs.
 
+use crate::aliases::both_names;
 use crate::config::{ConfigError, fault};
 use crate::documented::at;
 use crate::keys::Section;
@@ -36,7 +37,9 @@ impl Changes {
 
 impl fmt::Display for Changes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (taken, waiting) = (self.taken.join(", "), self.waiting.join(", "));
+        let list =
+            |paths: &[String]| paths.iter().map(|path| both_names(path)).collect::<Vec<_>>().join(", ");
+        let (taken, waiting) = (list(&self.taken), list(&self.waiting));
         match (taken.is_empty(), waiting.is_empty()) {
             (true, true) => write!(f, "nothing has changed"),
             (false, true) => write!(f, "new values applied: {taken}"),

@@ -1,5 +1,7 @@
 //! Configuration files (TOML), and the sections that those of nodes and routers share.
 
+use crate::aliases::{self, both_names, standard_path};
+use crate::documented::at;
 use crate::keys::{Section, hint};
 use crate::overrides::Overrides;
 use evenkeel_model::ClusterId;
@@ -106,7 +108,7 @@ pub enum ConfigError {
         reason: String,
     },
     /// A value contradicts a limit or another value.
-    #[error("configuration: {key}: {reason}")]
+    #[error("configuration: {}: {reason}", both_names(key))]
     Value {
         /// The key, as a dotted path.
         key: String,
@@ -138,6 +140,11 @@ pub fn read<C: DeserializeOwned>(
         ConfigError::Parse { path: path.to_owned(), reason }
     };
     let mut given: toml::Table = toml::from_str(&text).map_err(malformed)?;
+    for (key, _) in aliases::KEYS {
+        if at(&given, key).and_then(|_| at(&given, &standard_path(key)?)).is_some() {
+            return Err(fault(*key, "is set under both of its names; remove one"));
+        }
+    }
     overrides.apply(sections, &mut given)?;
     match given.clone().try_into() {
         Ok(config) => Ok((config, given)),
@@ -239,6 +246,44 @@ mod tests {
         assert_eq!(load("", &[variable]).unwrap().port(), 7);
         let error = load("[admin]\nlisten = \"[::]:1\"", &[("EVENKEEL__ADMIN__LISTEN", "7")]).unwrap_err();
         assert!(error.contains("\"7\"") && error.contains("in `admin.listen`"), "{error}");
+    }
+
+    #[test]
+    fn a_renamed_key_is_read_overridden_and_reloaded_under_either_name() {
+        #[derive(Debug, Serialize, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Storage {
+            #[serde(alias = "memtable_bytes_max")]
+            table_bytes_max: u64,
+        }
+        #[derive(Debug, Serialize, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Config {
+            storage: Storage,
+        }
+        const KEYS: &[Key] = &[Key::required("table_bytes_max", Takes::Number, "")];
+        let sections = [Section { name: "storage", is_list: false, text: "", keys: KEYS }];
+        assert_eq!(crate::keys::differences::<Config>(&sections), Vec::<String>::new());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let load = |keys: &[&str], variables: &[&str]| {
+            fs::write(&file, format!("[storage]\n{} = 1", keys.join(" = 1\n"))).unwrap();
+            let variable =
+                |name: &&str| (format!("EVENKEEL__STORAGE__{}", name.to_uppercase()).into(), "2".into());
+            read::<Config>(file.path(), &sections, &Overrides::among(variables.iter().map(variable)))
+        };
+        let names @ [old, new] = ["table_bytes_max", "memtable_bytes_max"];
+        for (key, variable) in [(old, old), (old, new), (new, old), (new, new)] {
+            let (before, given) = load(&[key], &[]).unwrap();
+            assert!(aliases::is_set(&given, "storage.table_bytes_max"));
+            assert_eq!(crate::documented(&sections, &before).unwrap(), "[storage]\ntable_bytes_max = 1\n");
+            let (now, _) = load(&[key], &[variable]).unwrap();
+            assert_eq!(now.storage.table_bytes_max, 2);
+            let changes = crate::Changes::between(&sections, &before, &now, &now).unwrap();
+            assert_eq!(changes.to_string(), format!("new values applied: storage.{old} ({new})"));
+        }
+        for twice in [load(&names, &[]), load(&[old], &names)] {
+            assert!(twice.unwrap_err().to_string().contains("(memtable_bytes_max): is set under both"));
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! variables of the environment all come from these tables. A test beside each has [`check`] hold it against the type
 //! that is read from the file.
 
+use crate::aliases::standard_path;
 use crate::documented::{at, documented};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -169,12 +170,17 @@ pub fn find<'k>(sections: &'k [Section], path: &str) -> Option<(&'k Section, &'k
 
 /// The whole name of the key that somebody may have meant.
 pub fn nearest(sections: &[Section], path: &str) -> Option<String> {
-    let paths = sections.iter().flat_map(|section| section.keys.iter().map(|key| section.path(key.name)));
     let last = |path: &str| path.rsplit('.').next().unwrap_or_default().to_owned();
     let wanted = last(path);
     // The name counts most: a key is more often in a wrong section than mistyped twice.
     let likeness = |known: &str| strsim::jaro(&last(known), &wanted) + strsim::jaro(known, path) / 100.0;
-    most_alike(paths, likeness)
+    most_alike(paths(sections), likeness)
+}
+
+/// The dotted paths of all keys, including aliases.
+fn paths(sections: &[Section]) -> impl Iterator<Item = String> {
+    let paths = sections.iter().flat_map(|section| section.keys.iter().map(|key| section.path(key.name)));
+    paths.flat_map(|path| standard_path(&path).into_iter().chain([path]))
 }
 
 fn most_alike(known: impl Iterator<Item = String>, likeness: impl Fn(&str) -> f64) -> Option<String> {
@@ -222,8 +228,7 @@ pub fn check<C: DeserializeOwned + Serialize>(sections: &[Section], least: &str)
 pub fn differences<C: DeserializeOwned>(sections: &[Section]) -> Vec<String> {
     let mut of_type = Vec::new();
     collect::<C>("", &mut of_type);
-    let of_table: Vec<String> =
-        sections.iter().flat_map(|section| section.keys.iter().map(|key| section.path(key.name))).collect();
+    let of_table: Vec<String> = paths(sections).collect();
     let only_type = of_type.iter().filter(|path| !of_table.contains(path));
     let only_table = of_table.iter().filter(|path| !of_type.contains(path));
     only_type.chain(only_table).cloned().collect()

@@ -4,6 +4,7 @@
 //! It knows nothing of what a process does.
 
 pub mod admin;
+pub mod aliases;
 pub mod certificate;
 mod changes;
 pub mod config;

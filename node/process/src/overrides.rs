@@ -2,6 +2,7 @@
 //!
 //! They count more than the file. Variables that name no key are refused, as unknown keys are.
 
+use crate::aliases::{self, original_path};
 use crate::config::{ConfigError, fault};
 use crate::keys::{Section, Takes, find, nearest};
 use std::ffi::OsString;
@@ -39,6 +40,10 @@ impl Overrides {
             let Some((section, key)) = find(sections, &path) else {
                 return Err(fault(variable, unknown(sections, &path)));
             };
+            let alias = aliases::standard(aliases::KEYS, &path);
+            if alias.is_some() && self.paths().filter(|other| *other == path).count() > 1 {
+                return Err(fault(path, "is set under both of its names in the environment; remove one"));
+            }
             if section.is_list {
                 let reason =
                     format!("[[{}]] is an array of tables and can only be set in the file", section.name);
@@ -46,7 +51,7 @@ impl Overrides {
             }
             let value =
                 read(key.takes, text).map_err(|reason| fault(variable, format!("{text:?} {reason}")))?;
-            set(given, section.name, key.name, value);
+            set(given, section.name, key.name, alias, value);
         }
         Ok(())
     }
@@ -63,7 +68,8 @@ pub fn variable(path: &str) -> String {
 }
 
 fn path(variable: &str) -> String {
-    variable.strip_prefix(PREFIX).unwrap_or(variable).replace(SEPARATOR, ".").to_lowercase()
+    let path = variable.strip_prefix(PREFIX).unwrap_or(variable).replace(SEPARATOR, ".").to_lowercase();
+    original_path(&path).to_owned()
 }
 
 fn unknown(sections: &[Section], path: &str) -> String {
@@ -84,7 +90,7 @@ fn read(takes: Takes, text: &str) -> Result<Value, &'static str> {
     }
 }
 
-fn set(given: &mut Table, section: &str, name: &str, value: Value) {
+fn set(given: &mut Table, section: &str, name: &str, alias: Option<&str>, value: Value) {
     let mut table = given;
     for part in section.split('.').filter(|part| !part.is_empty()) {
         let below = table.entry(part).or_insert_with(|| Value::Table(Table::new()));
@@ -92,6 +98,7 @@ fn set(given: &mut Table, section: &str, name: &str, value: Value) {
         let Value::Table(below) = below else { return };
         table = below;
     }
+    table.remove(alias.unwrap_or(name));
     table.insert(name.to_owned(), value);
 }
 

@@ -110,6 +110,7 @@ pub struct StorageSection {
     /// Space for the log; writes are refused beyond it.
     pub wal_bytes_max: u64,
     /// Memory for tables; writes are refused beyond it.
+    #[serde(alias = "memtable_bytes_max")]
     pub table_bytes_max: u64,
     /// Space for the trees of tables; writes are refused some time after it is full.
     pub page_bytes_max: u64,
@@ -122,6 +123,7 @@ pub struct StorageSection {
     /// How many items expire in a second.
     pub ttl_deletes_per_second: u32,
     /// How fast items are read for new indexes.
+    #[serde(alias = "index_backfill_bytes_per_second")]
     pub index_fill_bytes_per_second: u64,
     /// Size at which a partition is split. Written only if set, so that earlier releases can read the file.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -196,13 +198,12 @@ impl NodeConfig {
     /// Gives shards less memory than usual on a small machine, unless the file says how much they get.
     fn fit(&mut self, given: &toml::Table, memory_bytes: u64) {
         let shards = self.own().shards;
-        let is_given = |key| given.get("storage").and_then(|storage| storage.get(key)).is_some();
         let storage = &mut self.storage;
         for (key, bytes) in [
-            ("table_bytes_max", &mut storage.table_bytes_max),
-            ("page_cache_bytes", &mut storage.page_cache_bytes),
+            ("storage.table_bytes_max", &mut storage.table_bytes_max),
+            ("storage.page_cache_bytes", &mut storage.page_cache_bytes),
         ] {
-            if !is_given(key) {
+            if !evenkeel_process::aliases::is_set(given, key) {
                 *bytes = share_bytes(*bytes, TABLE_BYTES_MIN, memory_bytes, shards);
             }
         }

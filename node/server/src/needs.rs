@@ -15,7 +15,7 @@ impl NodeConfig {
         Needs {
             processors: shards.into(),
             memory_bytes: each.saturating_mul(shards.into()),
-            memory_settings: "storage.memtable_bytes_max (table_bytes_max) and storage.page_cache_bytes",
+            memory_settings: "storage.table_bytes_max (memtable_bytes_max) and storage.page_cache_bytes",
             ..Needs::of_cores(shards.into(), storage.wal_bytes_max / storage.wal_segment_bytes)
         }
     }

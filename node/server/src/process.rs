@@ -29,7 +29,7 @@ pub const REMOVED_STATUS: u8 = 3;
 const START_LOOK_PAUSE: Duration = Duration::from_millis(20);
 
 /// What a node says whose file has not been changed after the first start.
-const STILL_FORMING: &str = "this node is already initialised, but its configuration still has form = true (or bootstrap = true) \
+const STILL_FORMING: &str = "this node is already initialised, but its configuration still has form = true \
      under [cluster]. Set it to false: after a disk loss the node would create a second catalogue";
 
 /// Who has a fault. No node has the number 0: it stands for a metadata server of its own.

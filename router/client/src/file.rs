@@ -34,7 +34,7 @@ pub struct ClientFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
     /// The name under which the application tells how available the cluster was, as in [`ClientConfig::tells_as`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", alias = "report_as")]
     pub tells_as: Option<String>,
     /// How it proves itself.
     pub tls: TlsFiles,

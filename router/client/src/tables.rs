@@ -159,11 +159,11 @@ impl Client {
                     return Err(Error::TableExists { message });
                 }
                 Ok(row) if row.status == TableStatus::Active => return Ok(()),
-                Ok(_) => "made",
+                Ok(_) => "created",
                 Err(Error::TableNotFound { .. }) => match client.create_table(table.clone()).await {
                     Ok(row) if row.status == TableStatus::Active => return Ok(()),
                     // Somebody else may make it at the same moment.
-                    Ok(_) | Err(Error::TableExists { .. }) => "made",
+                    Ok(_) | Err(Error::TableExists { .. }) => "created",
                     Err(error) => return Err(error),
                 },
                 Err(error) => return Err(error),

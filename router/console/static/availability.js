@@ -90,7 +90,7 @@ function latencyLane(name, windows) {
   const ticks = LATENCY_TICKS.filter(([bound]) => bound > least && bound <= most);
   const line = (rank) => windows.map(([began, within]) => [began, within ? height(within[rank] ?? SLOWER_US) : null]);
   return {
-    name, height: 78, names: ['half', '99 %', '99.9 %'], lines: [0, 1, 2].map(line),
+    name, height: 78, names: ['p50', 'p99', 'p99.9'], lines: [0, 1, 2].map(line),
     ticks: ticks.map(([bound, text]) => [height(bound), text]),
   };
 }

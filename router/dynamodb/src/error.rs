@@ -241,7 +241,7 @@ impl ApiError {
 
     /// The answer to a request whose body exceeds this limit.
     pub fn too_large(bytes_max: usize) -> ApiError {
-        ApiError::new(ErrorKind::TooLarge, format!("The body of a request has at most {bytes_max} bytes"))
+        ApiError::new(ErrorKind::TooLarge, format!("The request body exceeds the limit of {bytes_max} bytes"))
     }
 
     /// The answer to a request for a table that does not exist.

@@ -35,8 +35,8 @@ impl ApiError {
             (Exceeded::KeyRange, _) => (
                 "KeyRange",
                 format!(
-                    "The {unit}s of neighbouring keys exceed what one partition of the table takes. Spread them over more \
-                     keys; if they go on, the partition is split between them"
+                    "The {unit}s of neighbouring keys exceed the throughput limit of one partition. Spread \
+                     them over more keys; under sustained load the partition is split"
                 ),
             ),
             (Exceeded::Table, Some(_)) if of_index => (

@@ -249,6 +249,9 @@ mod tests {
         assert!(other.place_for_job().is_ok());
         let refused = archive.bucket("files").unwrap_err();
         assert_eq!(refused.kind, ErrorKind::ContinuousBackupsUnavailable);
-        assert!(refused.message.ends_with("archive.buckets is not set"), "{refused}");
+        assert!(
+            refused.message.ends_with("archive.buckets is not set in this router's configuration"),
+            "{refused}"
+        );
     }
 }

@@ -61,7 +61,7 @@ pub struct HttpSection {
     #[serde(default = "connections_default")]
     pub connections_max: usize,
     /// Memory for large answers that clients have not read yet.
-    #[serde(default = "answers_default")]
+    #[serde(default = "answers_default", alias = "response_bytes_max")]
     pub answer_bytes_max: usize,
     /// Whether settings that would protect data are accepted although they have no effect.
     #[serde(default)]
@@ -352,7 +352,7 @@ mod tests {
             (
                 "[tls]",
                 "[archive]\nurl = \"s3://a\"\nbuckets = \"s3://b\"\n[tls]",
-                "archive.buckets: must have",
+                "archive.buckets: must contain",
             ),
         ];
         for (from, to, named) in cases {

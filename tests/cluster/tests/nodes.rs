@@ -54,7 +54,7 @@ async fn a_cluster_shows_its_nodes_and_parts_with_none_that_it_needs() {
     let versions = versions.as_array().expect("a list");
     assert!(versions.len() == 3 && versions.iter().all(|node| node["program"] == env!("CARGO_PKG_VERSION")));
     let refusal = refused(&dev, &["node", "remove", "3"]);
-    assert!(refusal.contains("node 3 cannot be removed: it holds 4 copies"), "{refusal}");
+    assert!(refusal.contains("node 3 cannot be removed: it holds 4 replicas"), "{refusal}");
     let unknown = refused(&dev, &["node", "drain", "9"]);
     assert!(unknown.contains("node 9 does not exist"), "{unknown}");
     assert_eq!(dev.json_of(&["node", "drain", "3"])["life"], "draining");

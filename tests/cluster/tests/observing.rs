@@ -21,10 +21,13 @@ async fn every_metric_says_what_it_means_as_the_docs_do() {
     let typed = shown.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let typed: Vec<(&str, &str)> = typed.collect();
     assert!(typed.len() > 80, "nodes and router are in this process: {shown}");
-    for (name, kind) in typed {
+    for &(name, kind) in &typed {
         let help = shown.lines().find_map(|line| line.strip_prefix(&format!("# HELP {name} ")));
         let help =
             help.unwrap_or_else(|| panic!("{name} has no help text; define it as evenkeel_process::Metric"));
+        let renamed = |line| str::strip_prefix(line, &format!("| `{name}` | `"))?.strip_suffix("` |");
+        let name = page.lines().find_map(renamed).unwrap_or(name);
+        assert!(typed.contains(&(name, kind)), "{name} is not exported");
         let row = format!("| `{name}` | {kind} | {help} |");
         assert!(page.lines().any(|line| line == row), "docs/metrics.md lacks this line:\n{row}");
     }

@@ -83,7 +83,7 @@ async fn bodies_may_come_compressed_and_are_signed_as_they_are_sent() {
             "Content-Encoding is gzip, but the body is not valid gzip",
         ),
         ("GetItem", Some("br"), Bytes::from_static(get.as_bytes()), 400, "Content-Encoding br of"),
-        ("GetItem", Some("gzip"), too_large, 413, "The body of a request has at most 16777216 bytes"),
+        ("GetItem", Some("gzip"), too_large, 413, "The request body exceeds the limit of 16777216 bytes"),
     ];
     for (operation, encoding, body, status, text) in cases {
         let headers: Vec<_> = encoding.iter().map(|encoding| ("content-encoding", *encoding)).collect();

@@ -53,13 +53,13 @@ pub struct CanarySection {
     /// URLs of the API. Each name stands for all addresses that it leads to, so a name of all routers is enough.
     pub endpoints: Vec<String>,
     /// Authorities that the API's certificate must come from; by default `tls.ca`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", alias = "ca")]
     pub authorities: Option<PathBuf>,
     /// Requests a second, for all routers together; without it there is one in five seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per_second: Option<u32>,
     /// Where windows wait that the cluster could not be told of; without it they wait in memory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", alias = "spool_file")]
     pub untold: Option<PathBuf>,
 }
 
@@ -70,7 +70,7 @@ pub struct AlarmsSection {
     /// Admin endpoints of this machine's processes, `host:port`.
     pub watch: Vec<String>,
     /// A file with `name:pass`, if they ask for it.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", alias = "password_file")]
     pub pass_file: Option<PathBuf>,
     /// Where alarms are sent; without it they are only counted and noted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -79,7 +79,7 @@ pub struct AlarmsSection {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub webhook_token_file: Option<PathBuf>,
     /// Where the manual is: alarms name its pages. Without it they name them by their paths in the documentation.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", alias = "docs_url")]
     pub manual: Option<String>,
 }
 

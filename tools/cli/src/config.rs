@@ -9,7 +9,7 @@ use evenkeel_model::ClusterId;
 use evenkeel_node::metadata::{self, MetadataConfig};
 use evenkeel_node::{NodeConfig, NodeError};
 use evenkeel_process::keys::Section;
-use evenkeel_process::{ConfigError, Overrides, at};
+use evenkeel_process::{ConfigError, Overrides, aliases, at};
 use evenkeel_router::{RouterConfig, StartError};
 use serde_json::{Value, json};
 use std::fs;
@@ -293,7 +293,7 @@ fn shown(section: &Section, given: &Table, values: &Table, set: &[String]) -> Ve
         let value = at(values, &path).cloned();
         let from = match &value {
             _ if set.contains(&path) => "environment",
-            _ if at(given, &path).is_some() => "file",
+            _ if aliases::is_set(given, &path) => "file",
             Some(_) => "default",
             None => "not set",
         };
@@ -343,6 +343,13 @@ mod tests {
         assert!(rows.contains(&["metadata.pin", "file", "false"].map(str::to_owned)), "{rows:?}");
         let shown = with(CLIENT, |file| show(file, &Overrides::default())).unwrap();
         assert_eq!(shown[0].json(), json!({ "key": "seeds", "from": "file", "value": ["db1:7101"] }));
+    }
+
+    #[test]
+    fn a_renamed_key_is_shown_under_its_original_name() {
+        let text = format!("report_as = \"orders\"\n{CLIENT}");
+        let shown = with(&text, |file| show(file, &Overrides::default())).unwrap();
+        assert!(shown.iter().any(|shown| shown.row() == ["tells_as", "file", "\"orders\""]));
     }
 
     #[test]

@@ -89,7 +89,7 @@ fn shown(panel: &Panel, id: usize, position: Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_process::{Metric, PROCESS_METRICS};
+    use evenkeel_process::{Metric, PROCESS_METRICS, aliases};
     use std::collections::HashSet;
 
     /// Every metric that a process of a cluster may have.
@@ -112,7 +112,11 @@ mod tests {
     fn every_metric_stands_in_docs_metrics_md_with_its_help_text_and_nothing_else_does() {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
         let page = std::fs::read_to_string(page).unwrap();
-        let metrics = every_metric();
+        let mut metrics = every_metric();
+        for (original, standard) in aliases::METRICS {
+            assert!(page.contains(&format!("| `{original}` | `{standard}` |")), "{original}");
+            metrics.iter_mut().find(|metric| metric.name == *original).expect(original).name = standard;
+        }
         let row =
             |metric: &Metric| format!("| `{}` | {} | {} |", metric.name, metric.kind.name(), metric.help);
         let rows: Vec<String> = metrics.iter().map(row).collect();
@@ -120,7 +124,8 @@ mod tests {
             rows.iter().filter(|row| !page.lines().any(|line| line == *row)).collect();
         assert!(missing.is_empty(), "docs/metrics.md lacks these lines:\n{missing:#?}");
         let known: HashSet<&str> = metrics.iter().map(|metric| metric.name).collect();
-        let stale: Vec<&str> = named(&page).filter(|name| !known.contains(name)).collect();
+        let names = named(&page).map(|name| aliases::standard(aliases::METRICS, name).unwrap_or(name));
+        let stale: Vec<&str> = names.filter(|name| !known.contains(name)).collect();
         assert!(stale.is_empty(), "docs/metrics.md names metrics that do not exist: {stale:?}");
         assert_eq!(known.len(), metrics.len(), "a name stands for one metric");
         for Metric { name, help, .. } in metrics {

@@ -2,6 +2,7 @@
 //!
 //! `EVENKEEL_WRITE=1 cargo test --package evenkeel --test configuration` writes the tables of the page anew.
 
+use evenkeel_process::aliases;
 use evenkeel_process::keys::{Key, Section, Without};
 use std::fs;
 use std::path::Path;
@@ -27,19 +28,21 @@ fn tables(sections: &[Section]) -> String {
         if !section.text.is_empty() {
             text += &format!("\n{}\n", section.text);
         }
-        text += "\n| key | without it | what it sets |\n|---|---|---|\n";
-        text.extend(section.keys.iter().map(row));
+        text += "\n| key | default | description |\n|---|---|---|\n";
+        text.extend(section.keys.iter().map(|key| row(section, key)));
     }
     text + "\n"
 }
 
-fn row(key: &Key) -> String {
+fn row(section: &Section, key: &Key) -> String {
     let without = match key.without {
-        Without::Refused => "it must be there".to_owned(),
+        Without::Refused => "required".to_owned(),
         Without::Value(value) => format!("`{value}`"),
         Without::Example(_) => String::new(),
     };
-    format!("| `{}` | {without} | {} |\n", key.name, key.meaning())
+    let standard = aliases::standard(aliases::KEYS, &section.path(key.name));
+    let standard = standard.map(|name| format!("`{name}` or ")).unwrap_or_default();
+    format!("| {standard}`{}` | {without} | {} |\n", key.name, key.meaning())
 }
 
 #[test]

@@ -191,7 +191,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let reason = if copies.all > 0 && !is_down {
             format!(
                 "it holds {}; run `evenkeel node drain {id}` to move its replicas to other nodes",
-                count(copies.all, "copy", "copies")
+                count(copies.all, "replica", "replicas")
             )
         } else if copies.last > 0 {
             format!(

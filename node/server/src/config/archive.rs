@@ -30,13 +30,13 @@ pub struct ArchiveSection {
     #[serde(default)]
     pub when: When,
     /// How long what was written may wait before it is sent.
-    #[serde(default = "every_seconds_default")]
+    #[serde(default = "every_seconds_default", alias = "interval_seconds")]
     pub every_seconds: u32,
     /// How much of each shard's log may wait while the store is away; 0 for as much as there may be.
     #[serde(default)]
     pub backlog_bytes: u64,
     /// How fast each shard reads content to compare it with the archive.
-    #[serde(default = "reference_default")]
+    #[serde(default = "reference_default", alias = "verify_bytes_per_second")]
     pub reference_bytes_per_second: u64,
 }
 

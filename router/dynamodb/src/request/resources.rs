@@ -148,7 +148,7 @@ impl ListTagsOfResource {
         let json: ResourceJson = decode(body)?;
         let table = table_of_resource(json.resource_arn.as_deref())?;
         if json.next_token.is_some() {
-            return Err(ApiError::validation("Invalid NextToken: no answer has given one"));
+            return Err(ApiError::validation("Invalid NextToken: it was not returned by a previous request"));
         }
         Ok(ListTagsOfResource { arn: json.resource_arn.unwrap_or_default(), table })
     }

@@ -172,7 +172,8 @@ impl WithoutEffect {
     pub fn check(parameter: Option<WithoutEffect>, is_accepted: bool) -> Result<(), ApiError> {
         match parameter {
             Some(WithoutEffect(name)) if !is_accepted => Err(ApiError::validation(format!(
-                "The parameter {name} is not supported yet: it would protect nothing. A router whose file says accept_without_effect = true takes it all the same"
+                "The parameter {name} is not supported yet: it is not enforced. Set accept_without_effect = \
+                 true in the router's configuration to accept it anyway"
             ))),
             _ => Ok(()),
         }

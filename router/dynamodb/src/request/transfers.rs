@@ -168,7 +168,7 @@ impl ListJobs {
         let table = table.map(|arn| constraints.name_of_table_at("tableArn", Some(arn))).transpose()?;
         constraints.within(member, limit, 1, LISTED_MAX);
         constraints.check()?;
-        let unknown = || ApiError::validation("Invalid NextToken: no answer has given it");
+        let unknown = || ApiError::validation("Invalid NextToken: it was not returned by a previous request");
         let after = token.map(|token| read(&token).ok_or_else(unknown)).transpose()?;
         let limit = usize::try_from(limit.unwrap_or(LISTED_MAX)).unwrap_or(1);
         Ok(ListJobs { table, limit, after })

@@ -162,7 +162,7 @@ mod tests {
         let long = Projection::Include(vec!["x".repeat(DUTIES_BYTES_MAX)]);
         for (duties, expected) in [
             (with_local(vec![by_item(); 6]), "at most 5 local"),
-            (with_local(vec![local("a:b", key("item", KeyType::S))]), "the name \"a:b\""),
+            (with_local(vec![local("a:b", key("item", KeyType::S))]), "invalid index name \"a:b\""),
             (
                 with_local(vec![local("byItem", key("customer", KeyType::S))]),
                 "must differ from the partition key",

@@ -65,7 +65,7 @@ class Database:
     def create_table(self, *, TableName, KeySchema, AttributeDefinitions, BillingMode="PAY_PER_REQUEST"):
         """Makes a table, waits until it can be used, and returns it."""
         if BillingMode != "PAY_PER_REQUEST":
-            raise ValueError("tables are made with BillingMode PAY_PER_REQUEST here")
+            raise ValueError("only BillingMode PAY_PER_REQUEST is supported")
         types = {one["AttributeName"]: one["AttributeType"] for one in AttributeDefinitions}
         keys = {one["KeyType"]: one["AttributeName"] for one in KeySchema}
         if "HASH" not in keys or set(types) != set(keys.values()):

@@ -18,7 +18,7 @@ class _Path:
     def __init__(self, path):
         self.parts = [_PART.fullmatch(part) for part in path.split(".")]
         if None in self.parts:
-            raise ValueError(f"{path!r} is not the name of an attribute, or a way into one as in a.b[0]")
+            raise ValueError(f"{path!r} is not an attribute name or a document path such as a.b[0]")
 
     def text(self, placeholders):
         return ".".join(placeholders.name(part[1]) + part[2] for part in self.parts)
@@ -48,7 +48,7 @@ class Condition:
 def _condition(value):
     if isinstance(value, Condition):
         return value
-    raise TypeError(f"a condition is combined with conditions, not with {type(value).__name__}")
+    raise TypeError(f"a condition can only be combined with conditions, not with {type(value).__name__}")
 
 
 class _Comparable:
