@@ -3,6 +3,7 @@
 //! A log proves that only up to its last entry. For idle partitions, each shard overwrites one object periodically. Its
 //! layout is in `docs/internals/archive-format.md`.
 
+mod clock_gap;
 mod publisher;
 
 use crate::limits::GETS_MAX;
@@ -16,11 +17,12 @@ use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The magic and the format version.
-const PREFIX: &[u8] = b"EVKW\x01\x00";
-const ROW_BYTES: usize = 25;
+const PREFIX: &[u8] = b"EVKW\x02\x00";
+/// The prefix and the row size of each readable version.
+const VERSIONS: [(&[u8], usize); 2] = [(PREFIX, 41), (b"EVKW\x01\x00", 25)];
 
 /// The watermark of one partition. Of two, the one with the greater slot is newer, whatever the clocks say.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Watermark {
     /// The archive holds the log up to this slot.
     pub slot: Slot,
@@ -28,6 +30,12 @@ pub struct Watermark {
     pub time: Timestamp,
     /// Whether the partition had no items at the slot.
     pub is_empty: bool,
+    /// Whether its hybrid clock was in the future, so that `time` excludes writes acknowledged before it.
+    pub is_future: bool,
+    /// Its greatest timestamp when it was sampled.
+    pub clock: Timestamp,
+    /// The cluster time by which all of its transactions with other partitions had ended.
+    pub settled: Timestamp,
 }
 
 /// The watermarks of a shard, or of a cluster.
@@ -85,7 +93,9 @@ impl Watermarks {
             object.put_u64_le(id.0);
             object.put_u64_le(watermark.slot.0);
             object.put_u64_le(watermark.time.0);
-            object.put_u8(watermark.is_empty.into());
+            object.put_u8(u8::from(watermark.is_empty) | u8::from(watermark.is_future) << 1);
+            object.put_u64_le(watermark.clock.0);
+            object.put_u64_le(watermark.settled.0);
         }
         object.put_u128_le(xxh3_128(&object));
         object.into()
@@ -96,14 +106,20 @@ impl Watermarks {
         if xxh3_128(body) != u128::from_le_bytes(*checksum) {
             return Err("its checksum does not match");
         }
-        let body = body.strip_prefix(PREFIX).ok_or("a later version of Evenkeel wrote it")?;
-        let fields = body.split_first_chunk().filter(|(_, rows)| rows.len() % ROW_BYTES == 0);
+        let version = VERSIONS.iter().find_map(|(prefix, bytes)| Some((body.strip_prefix(*prefix)?, *bytes)));
+        let (body, row_bytes) = version.ok_or("a later version of Evenkeel wrote it")?;
+        let fields = body.split_first_chunk().filter(|(_, rows)| rows.len() % row_bytes == 0);
         let (since, rows) = fields.ok_or("its length is invalid")?;
         let row = |mut row: &[u8]| {
             let (id, slot) = (PartitionId(row.get_u64_le()), Slot(row.get_u64_le()));
-            (id, Watermark { slot, time: Timestamp(row.get_u64_le()), is_empty: row.get_u8() != 0 })
+            let (time, flags) = (Timestamp(row.get_u64_le()), row.get_u8());
+            let [clock, settled] = [(); 2].map(|()| row.try_get_u64_le().map_or(time, Timestamp));
+            (
+                id,
+                Watermark { slot, time, is_empty: flags & 1 != 0, is_future: flags & 2 != 0, clock, settled },
+            )
         };
-        let partitions = rows.chunks(ROW_BYTES).map(row).collect();
+        let partitions = rows.chunks(row_bytes).map(row).collect();
         Ok(Watermarks { since: Timestamp(u64::from_le_bytes(*since)), partitions })
     }
 }
@@ -115,12 +131,18 @@ mod tests {
 
     #[test]
     fn the_format_is_frozen_and_any_damage_is_detected() {
-        let watermark = Watermark { slot: Slot(3), time: Timestamp(4), is_empty: true };
+        let [time, clock, settled] = [4, 5, 6].map(Timestamp);
+        let watermark = Watermark { slot: Slot(3), time, is_empty: true, is_future: true, clock, settled };
         let watermarks = Watermarks { since: Timestamp(1), partitions: [(PartitionId(2), watermark)].into() };
         let object = watermarks.encode();
-        let frozen = "45564b570100010000000000000002000000000000000300000000000000040000000000000001";
+        let frozen = "45564b570200010000000000000002000000000000000300000000000000040000000000000003\
+                      05000000000000000600000000000000";
         assert_eq!(Hex(&object[..object.len() - 16]).to_string(), frozen);
         assert_eq!(Watermarks::decode(&object), Ok(watermarks));
+        let mut first = [b"EVKW\x01\x00", &object[6..38], &[1]].concat();
+        first.put_u128_le(xxh3_128(&first));
+        let expected = Watermark { is_future: false, clock: time, settled: time, ..watermark };
+        assert_eq!(Watermarks::decode(&first).unwrap().partitions[&PartitionId(2)], expected);
         for at in 0..object.len() {
             let mut flipped = object.to_vec();
             flipped[at] ^= 1;

@@ -5,7 +5,7 @@
 //! - [`orders`] and [`transacting`] do what other cores ask of partitions here.
 //! - [`routes`] reach partitions of other tables, wherever they are.
 //!
-//! Nothing here is periodic: tasks wait for changes, or for a time that they know.
+//! Only the clock monitor is periodic: other tasks wait for changes, or for a time that they know.
 //!
 //! This crate reaches others by the trait [`Way`]. It knows no socket, no glommio, and not how messages become bytes.
 
@@ -24,6 +24,7 @@ pub mod transacting;
 mod trimming;
 mod ttl_backfill;
 
+use evenkeel_host::together::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Place, Slot, TableId};
 use evenkeel_partition::Shard;
@@ -170,8 +171,12 @@ pub async fn tend<D: Disk, R: Runtime, W: Way>(
 ) {
     let shared = Shared::new(Routes::new(way), runtime.clone(), pace, counts);
     let (shared, under_way) = (Rc::new(shared), Rc::new(RefCell::new(HashSet::new())));
+    let mut clock = std::pin::pin!(async {
+        shard.monitor_clock(async |peer| shared.routes.clock(peer).await).await;
+        std::future::pending().await
+    });
     loop {
-        let partition = shard.next_errand().await;
+        let Some(partition) = unless(&mut clock, shard.next_errand()).await else { return };
         let Some(reign) = partition.reign() else { continue };
         let version = partition.table().map_or(0, |task| task.table.version);
         // A partition may be named again, and another member of its group may have taken its place.

@@ -105,7 +105,7 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
     /// How long the first change that is left stays whatever indexes have.
     fn rest(&self) -> Option<Duration> {
         let until_ms = self.kept_until_ms?.next_multiple_of(AGED_STEP_MS);
-        let now_ms = self.shared.runtime.wall_ns() / 1_000_000;
+        let now_ms = self.partition.wall_ns() / 1_000_000;
         Some(Duration::from_millis(until_ms.saturating_sub(now_ms)))
     }
 
@@ -132,7 +132,7 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
         loop {
             let page =
                 self.partition.changes(self.partition.changes_begin(), TRIMMED_AT_ONCE, PAGE_BYTES).await?;
-            let now_ms = self.shared.runtime.wall_ns() / 1_000_000;
+            let now_ms = self.partition.wall_ns() / 1_000_000;
             let kept =
                 |image: &[u8]| kept_until_ms(self.stream.as_ref(), image).filter(|until| *until > now_ms);
             let gone =

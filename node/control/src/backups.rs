@@ -196,7 +196,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         if !self.catalogue.recovery(id).await?.is_some_and(|row| begins(&row)) {
             return Ok(());
         }
-        let since = Timestamp(self.parts.runtime.wall_ns());
+        let since = Timestamp(self.parts.shard.wall_ns());
         self.cut(&table, since, ARCHIVED_WITHIN).await?;
         let _turn = self.turn_of(name).await?;
         if let Some(row) = self.catalogue.recovery(id).await?.filter(begins) {

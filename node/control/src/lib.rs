@@ -299,7 +299,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64 {
-        self.parts.runtime.wall_ns() / 1_000_000
+        self.parts.shard.wall_ns() / 1_000_000
     }
 
     /// Whenever this member comes to lead, finishes what was left half done. Runs until the shard stops.

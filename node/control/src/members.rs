@@ -58,6 +58,8 @@ pub struct MemberState {
     pub leased: bool,
     /// How many items it holds; an estimate, and 0 if it keeps only the log.
     pub items: u64,
+    /// The greatest timestamp in its log.
+    pub timestamp: evenkeel_model::Timestamp,
     /// The members of its group, as far as it knows.
     pub members: Membership,
 }

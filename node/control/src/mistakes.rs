@@ -14,3 +14,5 @@ pub const HASH_NOT_COMPARED: Mistake =
 pub const ORPHAN_KEEPS_ORPHAN: Mistake = Mistake("control: orphaned replicas keep each other");
 /// A replica whose log ends with a split waits for a message from a child partition, which may have replaced it.
 pub const LOGGED_SPLIT_NOT_APPLIED: Mistake = Mistake("control: a logged split waits for its children");
+/// A backup ends at the cluster time, although a partition has later timestamps.
+pub const CUT_BY_WALL_CLOCK: Mistake = Mistake("control: a backup ignores timestamps in the future");

@@ -150,7 +150,13 @@ pub fn member_state<D: Disk, R: Runtime>(
     let partition = shard.serving(id, generation)?;
     let (state, members) = (partition.report(), partition.redirect().members);
     let items = partition.counts().items;
-    Some(MemberState { member: state.member, leased: state.leased, items, members })
+    Some(MemberState {
+        member: state.member,
+        leased: state.leased,
+        items,
+        timestamp: state.timestamp,
+        members,
+    })
 }
 
 /// The row of a partition that has a member here, or will have one.

@@ -51,11 +51,13 @@ pub enum Job {
     Membership,
     /// Other work of the control plane, such as creating and deleting tables.
     Control,
+    /// Checking the wall clock and the partitions' hybrid clocks against the cluster time.
+    Clock,
 }
 
 impl Job {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [Job; 13] = [
+    pub const ALL: [Job; 14] = [
         Job::Transaction,
         Job::IndexPropagation,
         Job::Backfill,
@@ -69,6 +71,7 @@ impl Job {
         Job::Split,
         Job::Membership,
         Job::Control,
+        Job::Clock,
     ];
 
     /// The name in logs, metrics and `evenkeel status`.
@@ -87,6 +90,7 @@ impl Job {
             Job::Split => "split",
             Job::Membership => "membership",
             Job::Control => "control",
+            Job::Clock => "clock",
         }
     }
 }

@@ -158,6 +158,7 @@ pub(crate) struct Hub<R> {
     pub agreed: Agreements,
     /// Problems that operators must see.
     pub health: Rc<Health>,
+    pub clock: crate::ClusterClock,
     /// When the timekeeping task will run next, and how to wake it earlier.
     planned: Cell<Time>,
     keeper: RefCell<Option<Waker>>,
@@ -208,6 +209,7 @@ impl<R: Runtime> Hub<R> {
             differences: RefCell::default(),
             agreed: Agreements::default(),
             health: Health::new(runtime.clone()),
+            clock: Default::default(),
             runtime,
             config,
             cores: RefCell::default(),
@@ -259,6 +261,19 @@ impl<R: Runtime> Hub<R> {
             self.look_by(now);
         }
         now
+    }
+
+    /// The cluster time, in nanoseconds since the Unix epoch.
+    pub fn wall_ns(&self) -> u64 {
+        self.clock.now_ns(&self.runtime)
+    }
+
+    /// One responsive core on each of up to `count_max` other nodes.
+    pub fn live_peers(&self, count_max: usize) -> Vec<Place> {
+        let (now, cores, supports) = (self.now(), self.cores.borrow(), self.supports.borrow());
+        let mut nodes = BTreeSet::from([self.config.place.node]);
+        let live = cores.iter().enumerate().filter(|(at, core)| core.live.1 || supports.given(*at).live(now));
+        live.map(|(_, core)| core.place).filter(|place| nodes.insert(place.node)).take(count_max).collect()
     }
 
     /// The number of a core; nothing for this one.

@@ -19,6 +19,7 @@
 //! messages leave by an [`Outbox`].
 
 mod changelog;
+mod cluster_clock;
 mod error;
 mod format;
 mod health;
@@ -36,6 +37,7 @@ mod split;
 mod transactions;
 mod ttl;
 
+pub use cluster_clock::{ClusterClock, FUTURE_AFTER_NS};
 pub use error::{CreateError, OpenError, ReadError, RecoverError, Redirect, Stopped, WriteError};
 pub use evenkeel_storage::attributed;
 pub use format::features::decided_in;

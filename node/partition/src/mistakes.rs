@@ -117,3 +117,9 @@ pub const OLD_COPY_TAKEN_IN: Mistake =
 pub const SECOND_LEFT_OPEN: Mistake = Mistake("partition: a second is archived that is not over");
 /// An order to make a partition that begins with content makes it without any.
 pub const MADE_EMPTY: Mistake = Mistake("partition: a restored partition is made empty");
+/// A leader stamps writes with its own wall clock, whatever other nodes report.
+pub const LOCAL_CLOCK_TRUSTED: Mistake = Mistake("partition: the local wall clock is trusted");
+/// A time is closed while a transaction that was prepared by then is open.
+pub const CLOSED_WHILE_PREPARED: Mistake = Mistake("partition: a backup ignores open transactions");
+/// A watermark passes a transaction that is open.
+pub const WATERMARK_PASSES_PREPARED: Mistake = Mistake("partition: a watermark ignores open transactions");

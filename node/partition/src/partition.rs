@@ -408,7 +408,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The greatest timestamp in its log.
-    pub(crate) fn last_timestamp(&self) -> Timestamp {
+    pub fn last_timestamp(&self) -> Timestamp {
         self.engine.last_timestamp(self.row.id)
     }
 

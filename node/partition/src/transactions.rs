@@ -177,7 +177,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// is due.
     fn name_rows(&self, first: &[u8], (token, hash): (u128, u64)) -> Vec<(Vec<u8>, Vec<u8>)> {
         let name = self.name_key(first, token);
-        let at_ms = self.hub.runtime.wall_ns() / 1_000_000 + TOKENS_KEPT_MS;
+        let at_ms = self.hub.wall_ns() / 1_000_000 + TOKENS_KEPT_MS;
         let due = Due { at_ms, key: name.clone() }.row(&self.margin);
         vec![(name, aside_image(&hash.to_le_bytes())), (due, aside_image(&[]))]
     }

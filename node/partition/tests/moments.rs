@@ -6,7 +6,7 @@ use crate::world::*;
 use evenkeel_host::{Mistake, Runtime};
 use evenkeel_model::{ItemView, Timestamp};
 use evenkeel_partition::{WriteError, mistakes::SECOND_LEFT_OPEN};
-use evenkeel_storage::{Position, Refused};
+use evenkeel_storage::Position;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ fn a_second_that_is_closed_stays_closed() {
 }
 
 #[test]
-fn a_moment_is_closed_once_by_who_leads_and_not_before_it_comes() {
+fn a_time_is_closed_once_and_only_by_the_leader() {
     let mut world = World::new(1, 1 << 20);
     let leader = world.leader();
     let time = now(&world);
@@ -65,8 +65,9 @@ fn a_moment_is_closed_once_by_who_leads_and_not_before_it_comes() {
         first.slot.next(),
         "clocks differ by that much"
     );
-    let refused = close(&mut world, leader, Timestamp(soon.0 + 60 * SECOND_NS));
-    assert!(matches!(refused, Err(WriteError::Refused(Refused::Busy))), "{refused:?}");
+    let future = Timestamp(soon.0 + 3600 * SECOND_NS);
+    close(&mut world, leader, future).unwrap();
+    assert!(world.partition(leader).last_timestamp() > future);
     world.settle(&[0, 1, 2]);
 }
 

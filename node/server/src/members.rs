@@ -190,7 +190,8 @@ fn read_state(answer: &Frame) -> Result<Option<MemberState>, String> {
             let state = decode::<ReplicaState>(answer).map_err(|error| error.to_string())?;
             let members = read_members(&state.redirect.members).map_err(|error| error.to_string())?;
             let (member, items) = (MemberId(state.member.into()), state.items.into());
-            Ok(Some(MemberState { member, leased: state.leased, items, members }))
+            let timestamp = evenkeel_model::Timestamp(state.timestamp_ns.into());
+            Ok(Some(MemberState { member, leased: state.leased, items, timestamp, members }))
         }
         Some(Kind::Refusal) => {
             let refusal = decode::<Refusal>(answer).map_err(|error| error.to_string())?;

@@ -125,6 +125,11 @@ pub const CLUSTER_NODES: Metric = Metric::gauge(
 /// Numbers that only rise.
 pub const COUNTERS: &[(Metric, Read)] = &[
     counter(
+        "evenkeel_clock_corrections_total",
+        "Readings of a wrong wall clock that were replaced by the cluster time.",
+        |s| s.shard.clock().correction_count(),
+    ),
+    counter(
         "evenkeel_background_failures_total",
         "Failed attempts of background jobs, transient ones included.",
         |s| s.shard.health().failure_count(),
@@ -390,6 +395,16 @@ pub const GAUGES: &[(Metric, Read)] = &[
         "evenkeel_oldest_prepared_transaction_seconds",
         "Age of the oldest prepared transaction in partitions led here. It restarts at 0 when the leader changes.",
         |s| s.health.health.oldest_prepared.map_or(0, |oldest| oldest.age_ms / 1000),
+    ),
+    gauge(
+        "evenkeel_clock_offset_milliseconds",
+        "Distance between this node's wall clock and the median of its peers.",
+        |s| s.shard.clock().offset_ns() / 1_000_000,
+    ),
+    gauge(
+        "evenkeel_clock_future_seconds",
+        "How far the timestamps of a partition led here are in the future.",
+        |s| s.shard.clock().future_ns() / 1_000_000_000,
     ),
     gauge("evenkeel_bad_pages", "Corrupt B-tree pages still in use.", |s| s.scrub.bad_pages),
     gauge("evenkeel_bad_frames", "Corrupt WAL frames still needed.", |s| s.scrub.bad_frames),

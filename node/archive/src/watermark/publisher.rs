@@ -10,7 +10,7 @@ use crate::limits::{PARTITIONS_AT_ONCE, WATERMARK_CLOCK_MARGIN, WATERMARK_RETENT
 use evenkeel_host::together::at_most;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::{Generation, PartitionId, Place, Timestamp};
-use evenkeel_partition::Partition;
+use evenkeel_partition::{FUTURE_AFTER_NS, Partition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,6 +22,15 @@ const SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time between the first two readings of the wall clock.
 const START_DELAY: Duration = Duration::from_secs(1);
 
+/// What is known of a partition in the future.
+#[derive(Clone, Copy)]
+struct FutureClock {
+    /// The end of its gap.
+    gap_end: Timestamp,
+    /// Its last commit time, and the cluster time at which that was first seen.
+    last_commit: (Option<Timestamp>, Timestamp),
+}
+
 struct Publisher<D: Disk, R: Runtime> {
     archiver: Rc<Archiver<D, R>>,
     name: String,
@@ -32,8 +41,14 @@ struct Publisher<D: Disk, R: Runtime> {
     sampled: BTreeSet<PartitionId>,
     /// The oldest and the newest sample that await upload. The oldest ensures progress with a slow store.
     pending: BTreeMap<(PartitionId, Generation), Vec<Watermark>>,
+    /// The partitions led here whose timestamps are in the future, and whose gap is stored.
+    future: BTreeMap<PartitionId, FutureClock>,
     /// The monotonic and the wall clock at the previous scan.
     clocks_ns: (u64, u64),
+}
+
+fn is_far_ahead(time: Timestamp, of: Timestamp) -> bool {
+    time.0.saturating_sub(of.0) > FUTURE_AFTER_NS
 }
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
@@ -48,7 +63,7 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
     /// Continues from the stored object, which may hold the only watermark of a partition.
     async fn load(archiver: Rc<Archiver<D, R>>, place: Place) -> Self {
         let (name, runtime) = (object_name(archiver.cluster, place), &archiver.runtime);
-        let clocks_ns = (runtime.now_ns(), runtime.wall_ns());
+        let clocks_ns = (runtime.now_ns(), archiver.shard.wall_ns());
         runtime.sleep(START_DELAY).await;
         let stored = loop {
             match archiver.courier.get(name.clone()).await {
@@ -61,9 +76,9 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
                 Err(_) => runtime.sleep(Duration::from_nanos(archiver.pause_ns())).await,
             }
         };
-        let (partitions, sampled, pending) = Default::default();
+        let (partitions, sampled, pending, future) = Default::default();
         let watermarks = stored.unwrap_or(Watermarks { since: Timestamp(clocks_ns.1), partitions });
-        Publisher { archiver, name, watermarks, is_dirty: false, sampled, pending, clocks_ns }
+        Publisher { archiver, name, watermarks, is_dirty: false, sampled, pending, future, clocks_ns }
     }
 
     async fn run(mut self) {
@@ -84,13 +99,38 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
 
     /// The time to close. A forward jump of the wall clock counts only once two scans have seen it.
     fn closable_time(&mut self) -> Timestamp {
-        let (now_ns, wall_ns) = (self.archiver.runtime.now_ns(), self.archiver.runtime.wall_ns());
+        let (now_ns, wall_ns) = (self.archiver.runtime.now_ns(), self.archiver.shard.wall_ns());
         let (then_ns, then_wall_ns) = std::mem::replace(&mut self.clocks_ns, (now_ns, wall_ns));
         let wall_ns = wall_ns.min(then_wall_ns + (now_ns - then_ns));
         Timestamp(wall_ns.saturating_sub(WATERMARK_CLOCK_MARGIN.as_nanos() as u64))
     }
 
+    /// Stores a gap for each partition that is newly in the future, and tracks when its transactions end.
+    async fn scan_clocks(&mut self) {
+        let previous = std::mem::take(&mut self.future);
+        for partition in
+            self.archiver.shard.partitions().iter().filter(|partition| partition.reign().is_some())
+        {
+            let (row, clock, now) =
+                (partition.row(), partition.last_timestamp(), Timestamp(partition.wall_ns()));
+            if !is_far_ahead(clock, now) {
+                continue;
+            }
+            let last_commit = (partition.last_commit(), now);
+            let future = match previous.get(&row.id).filter(|known| !is_far_ahead(clock, known.gap_end)) {
+                Some(known) if known.last_commit.0 == last_commit.0 => *known,
+                Some(known) => FutureClock { last_commit, ..*known },
+                None if self.archiver.record_clock_gap(row, clock).await.is_ok() => {
+                    FutureClock { gap_end: clock, last_commit }
+                }
+                None => continue,
+            };
+            self.future.insert(row.id, future);
+        }
+    }
+
     async fn scan(&mut self) {
+        self.scan_clocks().await;
         let (time, archiver) = (self.closable_time(), &self.archiver);
         self.watermarks.partitions.retain(|id, watermark| {
             let age = Duration::from_nanos(time.0.saturating_sub(watermark.time.0));
@@ -98,12 +138,19 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
         });
         let mut due = archiver.shard.partitions();
         due.retain(|partition| partition.reign().is_some() && !self.sampled.contains(&partition.row().id));
+        let future = &self.future;
         let sample = |partition: Rc<Partition<D, R>>| async move {
-            let row = partition.row();
+            let (row, clock) = (partition.row(), partition.last_timestamp());
             let (slot, time) =
                 archiver.runtime.within(SAMPLE_TIMEOUT, partition.watermark(time)).await?.ok()?;
             let is_empty = archiver.engine.counts(row.id).items == 0;
-            Some(((row.id, row.generation), Watermark { slot, time, is_empty }))
+            let (now, last_commit) = (Timestamp(partition.wall_ns()), partition.last_commit());
+            let is_future = is_far_ahead(clock, now);
+            // Its gap is stored first.
+            let seen = if is_future { future.get(&row.id)?.last_commit } else { (None, now) };
+            let seen = if seen.0 == last_commit { seen.1 } else { now };
+            let settled = last_commit.map_or(now, |commit| commit.min(seen));
+            Some(((row.id, row.generation), Watermark { slot, time, is_empty, is_future, clock, settled }))
         };
         for (key, watermark) in
             at_most(PARTITIONS_AT_ONCE, due.into_iter().map(sample)).await.into_iter().flatten()

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test that calls them")]
 
 use super::world::*;
+use evenkeel_archive::names::GapName;
 use evenkeel_archive::{Unfinished, Until, Wanted, Watermark, Watermarks, oldest_unresolved, plan};
 use evenkeel_host::memory::StoreFaults;
 use evenkeel_model::{PartitionId, Timestamp};
@@ -154,4 +155,23 @@ fn the_reported_lag_grows_from_the_start_of_an_outage() {
         world.store.set_faults(StoreFaults::default());
         world.until("that the lag is gone", |_| lag_s() == 0);
     }
+}
+
+#[test]
+fn a_partition_in_the_future_gets_one_gap_from_its_last_watermark() {
+    const HOUR_NS: i64 = 3_600_000_000_000;
+    let mut world = world_with_watermarks();
+    let closed = watermark(&world, ID).time;
+    world.runtime.jump_wall(HOUR_NS);
+    world.write(11, "early");
+    world.runtime.jump_wall(-HOUR_NS);
+    let jumped = world.now();
+    world.pass(3 * EVERY);
+    world.crash(world.owner(11).0);
+    world.write(11, "later");
+    world.pass(3 * EVERY);
+    let gaps: Vec<GapName> = world.store.names().iter().filter_map(|name| GapName::parse(name)).collect();
+    let ([gap], future) = (&gaps[..], watermark(&world, ID)) else { panic!("{gaps:?}") };
+    assert!((closed..jumped).contains(&gap.from) && gap.to > world.now(), "{gap:?}");
+    assert!(future.is_future && future.clock > gap.to && future.settled < world.now(), "{future:?}");
 }

@@ -6,7 +6,7 @@
 
 use crate::groups::reconfiguration::waiting;
 use crate::limits::{GROUPS_AT_ONCE, RETRY_PAUSE};
-use crate::members::CallError;
+use crate::members::{CallError, MemberState};
 use crate::tables::validation::table_name;
 use crate::together::at_most;
 use crate::{Control, ControlError, StepError};
@@ -14,11 +14,12 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, TableRow};
 use evenkeel_model::{Part, Source, TableId, Timestamp, encode_item};
 use evenkeel_wire::message::{ArchiveUpTo, TableCut};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Leaders do not end a time that is further ahead.
+/// How far in the future a requested time may be: closing it moves the partitions' clocks there.
 const AHEAD_MAX: Duration = Duration::from_secs(1);
 
 /// The parts of a cut, by their least keys.
@@ -63,29 +64,64 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     ) -> Result<TableCut, ControlError> {
         let table = self.active_table(table_name(table)?).await?;
         self.need_archive().await?;
-        let now_ns = self.parts.runtime.wall_ns();
-        let time = time.unwrap_or(Timestamp(now_ns));
-        if time.0 > now_ns + AHEAD_MAX.as_nanos() as u64 {
+        let (began_ns, now_ns) = (self.parts.runtime.now_ns(), self.parts.shard.wall_ns());
+        if time.is_some_and(|time| time.0 > now_ns + AHEAD_MAX.as_nanos() as u64) {
             return Err(ControlError::Invalid("a restore point cannot be in the future".to_owned()));
         }
-        let parts = self.cut(&table, time, patience).await?;
+        let time = match time {
+            Some(time) => time,
+            None if self.parts.runtime.errs(crate::mistakes::CUT_BY_WALL_CLOCK) => Timestamp(now_ns),
+            None => self.latest_time(&table, patience).await?,
+        };
+        let elapsed = Duration::from_nanos(self.parts.runtime.now_ns() - began_ns);
+        let parts = self.cut(&table, time, patience.saturating_sub(elapsed)).await?;
         Ok(TableCut { row: encode_item(&table.to_attributes()), time, parts })
     }
 
-    /// The same for a table with this row, or a later one; yields its parts in the order of keys.
+    /// A time that includes every write acknowledged so far, whatever the clocks did.
+    async fn latest_time(&self, table: &TableRow, timeout: Duration) -> Result<Timestamp, ControlError> {
+        let latest = Cell::new(Timestamp(0));
+        let read = async |row: &PartitionRow| {
+            for at in self.may_lead(row) {
+                if let Ok(Some(MemberState { leased: true, timestamp, .. })) = self.state_at(at, row).await {
+                    latest.set(latest.get().max(timestamp));
+                    return Ok(timestamp);
+                }
+            }
+            Err(waiting(row, "it has no leader"))
+        };
+        self.cover(table, timeout, read).await?;
+        let now = Timestamp(self.parts.shard.wall_ns());
+        // Gaps end at whole milliseconds, and a clock in the future advances by only a nanosecond per entry.
+        Ok(if latest.get() > now { Timestamp(latest.get().0.next_multiple_of(1_000_000)) } else { now })
+    }
+
+    /// Archives a table up to a time. Returns its parts in key order.
     pub(crate) async fn cut(
         &self,
         table: &TableRow,
         time: Timestamp,
         patience: Duration,
     ) -> Result<Vec<Part>, ControlError> {
+        let archive = async |row: &PartitionRow| self.archive_group(row, time).await.map(|()| time);
+        self.cover(table, patience, archive).await
+    }
+
+    /// Retries a step until it has succeeded on partitions that together hold every key of the table.
+    async fn cover(
+        &self,
+        table: &TableRow,
+        patience: Duration,
+        step: impl AsyncFn(&PartitionRow) -> Result<Timestamp, StepError>,
+    ) -> Result<Vec<Part>, ControlError> {
         let (mut cut, began_ns) = (Cut::default(), self.parts.runtime.now_ns());
         loop {
             let mut waits = "its partitions are being split".to_owned();
-            let asked = self.archive_groups(table, &cut, time).await?;
-            for (row, ended) in asked {
+            let rows = self.uncovered(table, &cut).await?;
+            let results = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| step(row))).await;
+            for (row, ended) in rows.into_iter().zip(results) {
                 match ended {
-                    Ok(()) => drop(cut.0.insert(row.lower.clone(), self.part(table.id, row, time))),
+                    Ok(time) => drop(cut.0.insert(row.lower.clone(), self.part(table.id, row, time))),
                     Err(error) => waits = error.to_string(),
                 }
             }
@@ -106,20 +142,14 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         Part { lower: row.lower, upper: row.upper, source }
     }
 
-    /// Asks the partitions of a table that are not in a cut yet, once; yields what has become of it.
-    async fn archive_groups(
-        &self,
-        table: &TableRow,
-        cut: &Cut,
-        time: Timestamp,
-    ) -> Result<Vec<(PartitionRow, Result<(), StepError>)>, ControlError> {
+    /// The partitions of a table that are not in the cut yet.
+    async fn uncovered(&self, table: &TableRow, cut: &Cut) -> Result<Vec<PartitionRow>, ControlError> {
         // Read again each time: its first split changes where its partitions are found.
         let now = self.catalogue.table(&table.name).await?.filter(|now| now.id == table.id);
         let now = now.ok_or_else(|| ControlError::NotFound(table.name.clone()))?;
         let mut rows = self.catalogue.partitions_of(&now).await?;
         rows.retain(|row| !cut.has(row));
-        let ended = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| self.archive_group(row, time))).await;
-        Ok(rows.into_iter().zip(ended).collect())
+        Ok(rows)
     }
 
     /// Has the leader of a group end a time, and the archive take everything up to there.

@@ -10,35 +10,34 @@ use crate::mistakes;
 use crate::transactions::prepared_row::row_key;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Slot, StoredHeader, Timestamp};
-use evenkeel_storage::{Pinned, Position, Refused, TooManyFrozen};
+use evenkeel_storage::{Pinned, Position, TooManyFrozen};
 use std::time::Duration;
 
-/// How far the wall clock here may be behind a time that is to be closed. All later entries have later times.
-const AHEAD_NS_MAX: u64 = 2_000_000_000;
 /// Polling interval while a closed time waits for transactions.
 const TRANSACTION_POLL: Duration = Duration::from_millis(20);
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// After this no entry of the log can have the time, or an earlier one, and every transaction prepared by then has
-    /// ended: a restore needs its outcome. Yields the last chosen entry by then.
+    /// ended: a restore needs its outcome. Returns the last chosen entry by then.
+    ///
+    /// A future time moves the hybrid clock there. The control plane requests one only if a sibling partition is there already.
     ///
     /// # Errors
-    /// This member does not lead, its log does not take the entry, or the time is yet to come. See [`WriteError`].
+    /// This replica does not lead, or its log rejects the entry. See [`WriteError`].
     pub async fn close_time(&self, time: Timestamp) -> Result<Position, WriteError> {
         self.lead().await?;
         self.check_open()?;
         let is_over = self.group.borrow().sessions.last_timestamp() > time;
         if !is_over && !self.errs(mistakes::SECOND_LEFT_OPEN) {
-            if time.0 > self.hub.runtime.wall_ns().saturating_add(AHEAD_NS_MAX) {
-                return Err(Refused::Busy.into());
-            }
             self.observe(time);
             // Consensus may make an entry that says nothing anew, without its time.
             let proposal = self.write_settings(self.newest_settings())?;
             self.chosen(proposal).await?;
         }
         let reign = self.reign.number();
-        while self.oldest_prepared().await?.is_some_and(|prepared| prepared <= time) {
+        while self.oldest_prepared().await?.is_some_and(|prepared| prepared <= time)
+            && !self.errs(mistakes::CLOSED_WHILE_PREPARED)
+        {
             self.hub.runtime.sleep(TRANSACTION_POLL).await;
             self.check_open()?;
         }
@@ -48,17 +47,29 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Closes a time without writing an entry. Returns a chosen slot and a time, at most `time`, such that the log up to the
     /// slot has every entry up to that time and the outcome of every transaction prepared by then.
     ///
-    /// Only this replica remembers it, so `time` must be in the past on the clock of the next leader too.
+    /// Only this replica remembers it, so `time` must be in the past for the next leader too.
     ///
     /// # Errors
     /// This replica does not hold the lease, or cannot read its prepared rows.
     pub async fn watermark(&self, time: Timestamp) -> Result<(Slot, Timestamp), WriteError> {
         self.check_open()?;
         let reign = self.readable().await.map_err(WriteError::from_read)?;
+        self.lead().await?;
+        let time = time.min(Timestamp(self.hub.wall_ns()));
         self.observe(time);
-        let open = self.oldest_prepared().await?;
+        let open = self.oldest_prepared().await?.filter(|_| !self.errs(mistakes::WATERMARK_PASSES_PREPARED));
         let time = open.map_or(time, |prepared| time.min(Timestamp(prepared.0.saturating_sub(1))));
         Ok((self.drain_proposals(reign).await?.slot, time))
+    }
+
+    /// The cluster time, in nanoseconds since the Unix epoch.
+    pub fn wall_ns(&self) -> u64 {
+        self.hub.wall_ns()
+    }
+
+    /// An upper bound of the commit times of all prepared transactions, unless one is open.
+    pub fn last_commit(&self) -> Option<Timestamp> {
+        self.locks.last_commit()
     }
 
     /// When the oldest transaction was prepared whose outcome is not proposed yet.

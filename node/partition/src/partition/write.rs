@@ -230,6 +230,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Waits until this member leads, if nobody else can.
     pub(crate) async fn lead(&self) -> Result<(), WriteError> {
+        if self.awaits_clock(&self.group.borrow()) {
+            Box::pin(self.hub.clock.verify(&self.hub.runtime)).await;
+        }
         poll_fn(|context| {
             let group = self.group.borrow();
             if group.leads() {
@@ -445,6 +448,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
     }
 
+    /// Whether this replica leads others, and no other node has checked its clock yet.
+    fn awaits_clock(&self, group: &Group) -> bool {
+        self.hub.clock.is_unverified() && group.leads() && group.replica.configuration().ids().len() > 1
+    }
+
     /// Gives an entry its slot and timestamp and hands it to consensus.
     pub(crate) fn propose_next(
         &self,
@@ -454,7 +462,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let end = group.replica.end();
         let slot = end.slot.next();
         let mut clock = self.clock.get();
-        let entry = make(slot, clock.tick(self.hub.runtime.wall_ns()));
+        // Writes have waited for the clock in `lead`. Other entries only need to be in order.
+        let wall_ns = if self.awaits_clock(group) { 0 } else { self.hub.wall_ns() };
+        let entry = make(slot, clock.tick(wall_ns));
         self.engine.admits(self.row.id, [&entry]).map_err(NotProposed::Engine)?;
         let checksum = entry.checksum(self.row.id, self.row.generation, end.checksum);
         self.propose_entry(group, entry, checksum).map_err(NotProposed::Group)?;

@@ -12,9 +12,9 @@ use evenkeel_model::Timestamp;
 use evenkeel_model::changes::Cause;
 use std::rc::Rc;
 
-/// A decision may be so far ahead of this node's clock, in nanoseconds. The partition's clock goes on from it, and would
-/// never come back from a wrong one.
-const DECIDED_AHEAD_NS_MAX: u64 = 3600 * 1_000_000_000;
+/// A commit time further ahead than a century comes from no clock, and is ignored. Any other is recorded exactly: another
+/// participant may be in the future, and a restore between two different commit times would split the transaction.
+const DECIDED_AHEAD_NS_MAX: u64 = 100 * 365 * 24 * 3600 * 1_000_000_000;
 
 /// Items that one entry ends the waiting of.
 #[derive(Default)]
@@ -79,9 +79,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         decided: Timestamp,
         reign: u64,
     ) -> Result<(), WriteError> {
-        // By the wall clock, which does not go on from this one.
-        let latest_ns = self.hub.runtime.wall_ns().saturating_add(DECIDED_AHEAD_NS_MAX);
-        let decided = decided.min(Timestamp(latest_ns));
+        let is_plausible = decided.0 <= self.hub.wall_ns().saturating_add(DECIDED_AHEAD_NS_MAX);
+        let decided = if is_plausible { decided } else { self.last_timestamp() };
+        self.locks.note_commit(decided);
         self.observe(decided);
         let mut batch = Batch::default();
         for (ordinal, key) in items {

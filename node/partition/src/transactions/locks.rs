@@ -63,6 +63,8 @@ struct Held {
     over: VecDeque<(u128, Timestamp)>,
     /// Not before the own time of any other one that is over here.
     others_until: Timestamp,
+    /// No transaction has a later commit time here.
+    last_commit: Timestamp,
 }
 
 /// An item of a transaction that waits for its decision.
@@ -106,6 +108,17 @@ impl Locks {
         self.are_any() && (self.are_unread.get() || self.held.borrow().keys.contains_key(key))
     }
 
+    /// Records the commit time of a prepared transaction.
+    pub fn note_commit(&self, decided: Timestamp) {
+        let mut held = self.held.borrow_mut();
+        held.last_commit = held.last_commit.max(decided);
+    }
+
+    /// An upper bound of all commit times here, unless a transaction is open.
+    pub fn last_commit(&self) -> Option<Timestamp> {
+        (!self.are_any()).then(|| self.held.borrow().last_commit)
+    }
+
     /// An item was deleted.
     pub fn note_delete(&self, slot: Slot, _timestamp: Timestamp) {
         self.last_delete.set(slot);
@@ -125,7 +138,7 @@ impl Locks {
         self.adopted.set(end);
         self.last_delete.set(end);
         self.closed_until_ns.set(0);
-        self.held.replace(Held { others_until: timestamp, ..Held::default() });
+        self.held.replace(Held { others_until: timestamp, last_commit: timestamp, ..Held::default() });
     }
 
     /// What transactions have left, as last proposed. An entry that changes this must say so.

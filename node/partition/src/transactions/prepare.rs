@@ -230,7 +230,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// If the actions may be a late copy, or come from a clock that is far ahead: the time that theirs should be a little
     /// above.
     fn other_time(&self, asked: &Preparation<'_>) -> Option<Timestamp> {
-        let own = Timestamp(self.hub.runtime.wall_ns()).max(self.last_timestamp());
+        let own = Timestamp(self.hub.wall_ns()).max(self.last_timestamp());
         let is_ahead = asked.time.0 > own.0.saturating_add(AHEAD_NS_MAX);
         let is_late = self.locks.may_be_over(asked.transaction, asked.time);
         (is_ahead || is_late && !self.errs(mistakes::OLD_PREPARE_TAKEN)).then_some(own)

@@ -3,7 +3,7 @@
 use super::{ANSWER_BYTES, Call};
 use crate::answer::{Answer, api_error};
 use crate::archive::{Archive, store_error, unavailable};
-use evenkeel_archive_format::gaps::{Span, lacking};
+use evenkeel_archive_format::gaps::{Gap, Span, lacking};
 use evenkeel_client::{Error, RecoveryChange};
 use evenkeel_dynamodb::reply::{self, ContinuousBackups};
 use evenkeel_dynamodb::request::{DescribeOfTable, UpdateContinuousBackups};
@@ -87,6 +87,8 @@ fn cut_out((mut earliest, latest): Span, mut lacking: Vec<Span>) -> (Option<Span
             _ => gaps.push((from, to)),
         }
     }
+    // Timestamps in the future leave a gap that has not ended yet.
+    let latest = Gap::at(&gaps, latest).map_or(latest, |gap| gap.span.0);
     ((earliest <= latest).then_some((earliest, latest)), gaps)
 }
 
@@ -128,6 +130,7 @@ mod tests {
             (vec![(10, 200), (150, 300)], Some((300, 900)), vec![]),
             (vec![(500, 600), (400, 450), (550, 700)], Some((100, 900)), vec![(400, 450), (500, 700)]),
             (vec![(500, 800), (550, 600)], Some((100, 900)), vec![(500, 800)]),
+            (vec![(500, 950)], Some((100, 500)), vec![(500, 950)]),
             (vec![(50, 950)], None, vec![]),
         ] {
             assert_eq!(cut_out((100, 900), lacking.clone()), (window, gaps), "{lacking:?}");

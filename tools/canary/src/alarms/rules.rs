@@ -164,6 +164,16 @@ mod tests {
                 "0m",
             ),
             (
+                "EvenkeelClockOffset",
+                "max by (instance, node) (evenkeel_clock_offset_milliseconds) > 200",
+                "1m",
+            ),
+            (
+                "EvenkeelTimestampsInFuture",
+                "max by (instance, node) (evenkeel_clock_future_seconds) > 1",
+                "1m",
+            ),
+            (
                 "EvenkeelTransactionStuck",
                 "max by (instance, node) (evenkeel_oldest_prepared_transaction_seconds) > 60",
                 "0m",

@@ -275,6 +275,38 @@ pub const ALARMS: &[Alarm] = &[
         page: "health.md#replicas-that-do-not-count",
     },
     Alarm {
+        name: "EvenkeelClockOffset",
+        value: Value {
+            how: How::Max,
+            by: &["instance", "node"],
+            terms: &[Term { metric: "evenkeel_clock_offset_milliseconds", labels: &[], over: Over::Now }],
+        },
+        per: None,
+        when: When::Above(200.0),
+        lasts_s: MINUTE,
+        severity: Warning,
+        shown: Shown::Number,
+        summary: "The clock of node {node} is off by {value} ms",
+        remedy: "Check NTP on that machine. Meanwhile the node stamps writes with the time of its peers.",
+        page: "health.md#clocks",
+    },
+    Alarm {
+        name: "EvenkeelTimestampsInFuture",
+        value: Value {
+            how: How::Max,
+            by: &["instance", "node"],
+            terms: &[Term { metric: "evenkeel_clock_future_seconds", labels: &[], over: Over::Now }],
+        },
+        per: None,
+        when: When::Above(1.0),
+        lasts_s: MINUTE,
+        severity: Warning,
+        shown: Shown::Number,
+        summary: "A partition led by node {node} is {value} seconds in the future",
+        remedy: "Backups stay complete, but times until then cannot be restored. `evenkeel status` names the table.",
+        page: "health.md#clocks",
+    },
+    Alarm {
         name: "EvenkeelTransactionStuck",
         value: Value {
             how: How::Max,

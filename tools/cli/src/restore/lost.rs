@@ -3,7 +3,7 @@
 //! The new cluster makes the tables by itself, whoever waits for them. So an attempt that is interrupted leaves tables
 //! that have their items, or will have them, and nothing else. The next one finds them by the table that they come from.
 
-use super::point::{RestorePoint, check_resolved};
+use super::point::{RestorePoint, check_resolved, gap_at};
 use super::target::{Target, TargetArguments};
 use super::{NS_PER_MS, RestoreError, kept_duties, like, order, until_active};
 use crate::archive::{
@@ -124,6 +124,12 @@ struct Snapshot {
     point: Option<RestorePoint>,
     /// Tables that were deleted after `time`. The restore point says nothing of them.
     deleted: BTreeSet<TableId>,
+}
+
+impl Snapshot {
+    fn time_in(&self, partition: PartitionId) -> Option<Timestamp> {
+        self.time.map(|at| self.point.as_ref().map_or(at, |point| point.time_in(partition, at)))
+    }
 }
 
 impl ClusterRestore {
@@ -297,7 +303,7 @@ impl ClusterRestore {
         let parts = if is_begun { Vec::new() } else { self.make(client, stores, snapshot, table).await? };
         // What acts on items may do so when all of them are there.
         let now = until_active(client, &table.name).await?;
-        if snapshot.time.is_some() && has_grown(stores.0, &parts, snapshot.time).await? {
+        if snapshot.time.is_some() && has_grown(stores.0, &parts, snapshot).await? {
             tell(format_args!(
                 "warning: table {} may include later writes, because its cluster is still running",
                 table.name
@@ -320,6 +326,11 @@ impl ClusterRestore {
     ) -> Result<Vec<Part>, RestoreError> {
         let Snapshot { catalogue, time, point, deleted } = snapshot;
         let failed = |reason: String| RestoreError::Failed { table: table.name.clone(), reason };
+        if let Some(at) = time.filter(|at| point.as_ref().is_some_and(|point| *at != point.time))
+            && let Some(gap) = gap_at(archive, table.id, at).await?
+        {
+            return Err(failed(format!("the time is in a gap of its archive, which {gap}")));
+        }
         let mut found: Vec<Found> = Vec::new();
         for row in catalogue.partitions_of(table.id) {
             for heir in heirs(&archive.store, archive.cluster, row.clone()).await? {
@@ -329,7 +340,7 @@ impl ClusterRestore {
                         heir.id
                     )));
                 }
-                let source = match source_of(archive, table, &heir, *time).await {
+                let source = match source_of(archive, table, &heir, snapshot.time_in(heir.id)).await {
                     Err(RebuildError::Lacking(early @ Lacking::Earlier { from: Some(_), .. })) => {
                         return Err(failed(format!(
                             "{early}; --salvage without --at restores its newest state"
@@ -419,9 +430,11 @@ async fn has_unarchived_parent(archive: &Archive, rows: Vec<&PartitionRow>) -> R
 }
 
 /// Whether a partition that was read to its end has entries after the restore's time by now.
-async fn has_grown(archive: &Archive, parts: &[Part], at: Option<Timestamp>) -> Result<bool, RebuildError> {
+async fn has_grown(archive: &Archive, parts: &[Part], snapshot: &Snapshot) -> Result<bool, RebuildError> {
     for Part { source, .. } in parts.iter().filter(|part| part.source.time == Source::NEWEST) {
-        if as_of(archive, source.table, source.partition, at).await? != Until::End {
+        if as_of(archive, source.table, source.partition, snapshot.time_in(source.partition)).await?
+            != Until::End
+        {
             return Ok(true);
         }
     }

@@ -7,18 +7,21 @@
 use super::lost::source_of;
 use super::{NS_PER_MS, RestoreError};
 use crate::archive::{Archive, Catalogue};
-use evenkeel_archive::gaps::{Gap, lacking};
+use evenkeel_archive::gaps::{Gap, Span, lacking};
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names::Folder;
-use evenkeel_archive::{RebuildError, Until, Wanted, Watermarks, heirs, oldest_unresolved, plan};
+use evenkeel_archive::{RebuildError, Until, Wanted, Watermark, Watermarks, heirs, oldest_unresolved, plan};
 use evenkeel_host::Objects;
 use evenkeel_host::together::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus, is_hidden};
 use evenkeel_model::{Part, PartitionId, TableId, Timestamp};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Retention, too, assumes that no transaction stays open for longer.
 const OPEN_NS_MAX: u64 = 3_600_000 * NS_PER_MS;
+
+/// A commit time may lead the cluster time by less than this without its partitions counting as in the future.
+const SETTLED_NS_MIN: u64 = 2000 * NS_PER_MS;
 
 /// The latest complete time of an archive.
 #[derive(Debug)]
@@ -33,6 +36,8 @@ pub struct RestorePoint {
     pub uncovered: BTreeSet<String>,
     /// Partitions that had items by their watermarks, and whose objects are all gone.
     pub vanished: BTreeSet<PartitionId>,
+    /// The partitions of tables with timestamps in the future, each with the later time that stands for `time` in it.
+    pub clocks: BTreeMap<PartitionId, Timestamp>,
 }
 
 /// What watermarks and object names say of a partition.
@@ -43,6 +48,28 @@ struct Coverage<'a> {
     closed: Timestamp,
     /// The time of its last archived entry.
     end: Timestamp,
+    /// Its watermark, if the archive bears that out.
+    watermark: Option<Watermark>,
+}
+
+/// A table with a partition whose timestamps are in the future.
+struct FutureTable {
+    /// When its last transaction had ended.
+    settled: Timestamp,
+    clocks: Vec<(PartitionId, Timestamp)>,
+}
+
+impl FutureTable {
+    fn of(partitions: &[Coverage<'_>]) -> Option<FutureTable> {
+        let (mut table, mut is_future) = (FutureTable { settled: Timestamp(0), clocks: Vec::new() }, false);
+        for Coverage { folder, watermark, .. } in partitions {
+            let watermark = (*watermark)?;
+            is_future |= watermark.is_future;
+            table.settled = table.settled.max(watermark.settled);
+            table.clocks.push((folder.partition, watermark.clock));
+        }
+        is_future.then_some(table)
+    }
 }
 
 impl RestorePoint {
@@ -59,32 +86,33 @@ impl RestorePoint {
             Folder { cluster: archive.cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
         let Coverage { table, closed, end, .. } =
             coverage(archive, watermarks, "(catalogue)", folder).await?;
-        let (uncovered, vanished) = Default::default();
+        let (uncovered, vanished, clocks) = Default::default();
         let mut point = RestorePoint {
             time: closed.max(end),
             limited_by: table.to_owned(),
             newest: end,
             uncovered,
             vanished,
+            clocks,
         };
         let (mut partitions, mut gaps) = (Vec::new(), Vec::new());
         let is_writable = |table: &&TableRow| table.status == TableStatus::Active && !is_hidden(&table.name);
         for table in catalogue.tables.iter().filter(is_writable) {
-            let rows = catalogue.partitions_of(table.id);
+            let (rows, first) = (catalogue.partitions_of(table.id), partitions.len());
             let surveys = rows.into_iter().map(|row| survey(archive, watermarks, table, row));
             for surveyed in at_most(GETS_MAX, surveys).await {
                 let (covered, vanished) = unless_damaged(surveyed)?.unwrap_or_default();
                 partitions.extend(covered);
                 point.vanished.extend(vanished);
             }
-            let list = async |folder: String, after: String| archive.store.list(&folder, &after).await;
-            let mut spans = lacking((archive.cluster, table.id), list).await?;
-            spans.retain(|(from_ms, _)| *from_ms > 0);
-            gaps.push((&table.name, spans));
+            let mut spans = gaps_of(archive, table.id).await?;
+            // A clock error may have no known beginning.
+            spans.iter_mut().for_each(|span| span.0 = span.0.max(table.created_ms.min(span.1)));
+            gaps.push((&table.name, spans, FutureTable::of(&partitions[first..])));
         }
         // In this order, few logs have to be read.
         partitions.sort_by_key(|partition| partition.closed.max(partition.end));
-        for Coverage { table, folder, closed, end } in partitions {
+        for Coverage { table, folder, closed, end, .. } in partitions {
             point.newest = point.newest.max(end);
             if closed.max(end) < watermarks.since && !watermarks.partitions.contains_key(&folder.partition) {
                 point.uncovered.insert(table.to_owned());
@@ -94,13 +122,28 @@ impl RestorePoint {
                 point.limit(table, resolved.unwrap_or(end).min(end).max(closed));
             }
         }
+        // Tables in the future may share transactions, so all of them pass their gaps or none does.
+        let at_ms = point.time.0 / NS_PER_MS;
+        let may_pass = gaps.iter().all(|(_, spans, future)| match future {
+            Some(future) => future.settled.0 + SETTLED_NS_MIN <= point.time.0,
+            None => Gap::at(spans, at_ms).is_none(),
+        });
+        if may_pass {
+            point.clocks =
+                gaps.drain(..).filter_map(|(_, _, future)| future).flat_map(|future| future.clocks).collect();
+        }
         while let Some((table, gap)) =
-            gaps.iter().find_map(|(table, spans)| Some((table, Gap::at(spans, point.time.0 / NS_PER_MS)?)))
+            gaps.iter().find_map(|(table, spans, _)| Some((table, Gap::at(spans, point.time.0 / NS_PER_MS)?)))
         {
             point.limit(table, Timestamp(gap.span.0 * NS_PER_MS));
         }
         point.time.0 -= point.time.0 % 1000;
         Ok(point)
+    }
+
+    /// The time to which a partition is restored when `at` is requested.
+    pub fn time_in(&self, partition: PartitionId, at: Timestamp) -> Timestamp {
+        self.clocks.get(&partition).filter(|_| at == self.time).map_or(at, |clock| at.max(*clock))
     }
 
     fn limit(&mut self, table: &str, time: Timestamp) {
@@ -130,6 +173,7 @@ async fn survey<'a>(
                 folder: Folder { cluster: archive.cluster, table: table.id, partition: row.id },
                 closed: created(table).max(watermark.map(|watermark| watermark.time).unwrap_or_default()),
                 end: Timestamp(0),
+                watermark: watermark.copied(),
             }),
         }
     }
@@ -153,7 +197,9 @@ async fn coverage<'a>(
         table,
         folder,
         closed: watermark.map_or(Timestamp(0), |watermark| watermark.time),
-        end: plan.time,
+        // Timestamps in the future prove nothing about the present.
+        end: watermark.filter(|watermark| watermark.is_future).map_or(plan.time, |watermark| watermark.time),
+        watermark: watermark.copied(),
     })
 }
 
@@ -173,6 +219,18 @@ fn unless_damaged<T>(result: Result<T, RebuildError>) -> Result<Option<T>, Rebui
         Err(RebuildError::Lacking(_) | RebuildError::Spoilt { .. }) => Ok(None),
         result => result.map(Some),
     }
+}
+
+/// The gap of a table that a time is in, except the one before its archive begins.
+pub async fn gap_at(archive: &Archive, table: TableId, at: Timestamp) -> Result<Option<Gap>, RebuildError> {
+    Ok(Gap::at(&gaps_of(archive, table).await?, at.0 / NS_PER_MS))
+}
+
+async fn gaps_of(archive: &Archive, table: TableId) -> Result<Vec<Span>, RebuildError> {
+    let list = async |folder: String, after: String| archive.store.list(&folder, &after).await;
+    let mut spans = lacking((archive.cluster, table), list).await?;
+    spans.retain(|(from_ms, _)| *from_ms > 0);
+    Ok(spans)
 }
 
 /// Rejects a time at which a transaction was open whose outcome is not archived: the table or the cluster went first.

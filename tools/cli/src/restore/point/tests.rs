@@ -3,7 +3,6 @@
 use super::*;
 use crate::archive::PlaceArguments;
 use clap::Parser;
-use evenkeel_archive::Watermark;
 use evenkeel_archive::form::Parts;
 use evenkeel_archive::names::{GapName, LogName};
 use evenkeel_model::aside::{Aside, Margin};
@@ -63,7 +62,7 @@ impl Fixture {
             table,
             ..PartitionRow::catalogue(Vec::new())
         });
-        let watermark = |time| (partition, Watermark { slot: SLOT, time: ms(time), is_empty: false });
+        let watermark = |time| (partition, Watermark { slot: SLOT, time: ms(time), ..Watermark::default() });
         self.watermarks.partitions.extend(watermark_ms.map(watermark));
     }
 
@@ -134,4 +133,20 @@ async fn a_table_deleted_with_an_open_transaction_names_its_last_complete_time()
     let error = check_resolved(&fixture.archive, &parts, ms(now_ms)).await.unwrap_err().to_string();
     assert!(error.ends_with("--at 1970-01-01T02:46:39.994999Z"), "{error}");
     check_resolved(&fixture.archive, &parts, ms(now_ms - 6)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_table_in_the_future_passes_its_gap_only_if_its_transactions_had_ended() {
+    let (mut fixture, id, clock) = (Fixture::new().await, PartitionId(1), ms(3_600_000));
+    let idle = Watermark { slot: SLOT, time: ms(9500), ..Watermark::default() };
+    fixture.watermarks.partitions.insert(PartitionId(0), idle);
+    fixture.archived(1, 3_600_000, None, None).await;
+    let gap = GapName { from: ms(60), to: clock, partition: id };
+    fixture.archive.store.put(&gap.in_folder(folder(1)), Default::default()).await.unwrap();
+    for (settled, point_ms, restored) in [(ms(5000), 9000, clock), (ms(8000), 60, ms(60))] {
+        let future = Watermark { time: ms(9000), is_future: true, clock, settled, ..idle };
+        fixture.watermarks.partitions.insert(id, future);
+        let point = fixture.expect(point_ms, "1").await;
+        assert_eq!((point.time_in(id, point.time), point.time_in(id, ms(50))), (restored, ms(50)));
+    }
 }
