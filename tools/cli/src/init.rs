@@ -10,6 +10,7 @@
 
 mod canaries;
 mod cluster;
+mod settings;
 mod steps;
 
 use crate::output::{PrintError, print};
@@ -26,6 +27,7 @@ use evenkeel_process::config::is_host;
 use evenkeel_process::documented;
 use evenkeel_process::keys::Section;
 use serde_json::Value;
+use settings::{ArchiveArguments, Settings};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,6 +38,8 @@ const CLUSTER_FILE: &str = "cluster.toml";
 const OPERATOR: &str = "operator";
 /// What the secrets of users are sealed under.
 const KEY_FILE: &str = "users.key";
+/// Default of `--cores-per-node` in a new cluster.
+const CORES_DEFAULT: u16 = 2;
 /// Why a machine or an API cannot have some names.
 const KEPT_FOR_ROLES: &str = "names ending in .evenkeel are reserved for cluster roles";
 
@@ -63,7 +67,7 @@ pub struct InitArguments {
     /// The directory to write to.
     #[arg(long = "dir", value_name = "DIR", default_value = "./evenkeel-cluster")]
     directory: PathBuf,
-    /// Add the machines to the existing cluster in the directory.
+    /// Add the machines to the existing cluster in the directory. They inherit the settings in its files.
     #[arg(long)]
     add: bool,
     /// Id of the node that lost its disk; the new node takes over its replicas.
@@ -72,12 +76,14 @@ pub struct InitArguments {
     /// Add the files that earlier versions did not generate: a canary configuration per router, and the machine list.
     #[arg(long, requires = "add", conflicts_with_all = ["machines", "routers", "metadata", "replaces"])]
     canaries: bool,
-    /// CPU cores per node; fixed at the node's first start.
-    #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=1024))]
-    cores_per_node: u16,
+    /// CPU cores per node; fixed at the node's first start. Default: 2; with --add, as the replaced or newest node.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    cores_per_node: Option<u16>,
     /// Data directory on the nodes' machines.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/evenkeel", conflicts_with = "add")]
     data: String,
+    #[command(flatten)]
+    archive: ArchiveArguments,
 }
 
 /// Why the files were not written.
@@ -108,6 +114,9 @@ pub enum InitError {
         /// What is wrong with it.
         reason: String,
     },
+    /// The URL or an option of the archive is invalid.
+    #[error(transparent)]
+    Archive(#[from] evenkeel_objects::StoreError),
     /// A certificate was not made.
     #[error(transparent)]
     Bundle(#[from] BundleError),
@@ -156,9 +165,13 @@ pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
         false => Cluster::new(new_cluster_id(), arguments.data.clone(), arguments.http_names.clone()),
     };
     let list = canaries::List::read(directory)?;
+    let settings = match arguments.add {
+        true => Settings::inherit(directory, &before)?,
+        false => Settings::new(&arguments.archive)?,
+    };
     if arguments.canaries {
         let hosts = canaries::missing(directory, &before);
-        hosts.iter().try_for_each(|host| canaries::write_file(directory, &before, host))?;
+        hosts.iter().try_for_each(|host| canaries::write_file(directory, &before, &settings, host))?;
         list.write(directory, &before, &hosts)?;
         return Ok(print(&steps::canaries(&hosts, directory))?);
     }
@@ -170,7 +183,7 @@ pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
         }
         opened => opened,
     }?;
-    let files = Files { directory, bundles, cluster: &cluster };
+    let files = Files { directory, bundles, cluster: &cluster, settings: &settings };
     files.write_operator(!arguments.add)?;
     for machine in &added {
         files.write_machine(machine, arguments.add.then_some(arguments.replaces))?;
@@ -179,7 +192,7 @@ pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
     list.write(directory, &cluster, &hosts)?;
     let text = toml::to_string(&cluster).map_err(malformed(&file))?;
     fs::write(&file, text).map_err(file_error(&file))?;
-    Ok(print(&steps::list(&cluster, &added, directory, !arguments.add))?)
+    Ok(print(&(settings.notes + &steps::list(&cluster, &added, directory, !arguments.add)))?)
 }
 
 /// The cluster with the machines that are asked for.
@@ -193,8 +206,10 @@ fn grown(before: &Cluster, arguments: &InitArguments) -> Result<Cluster, Cluster
         }
         cluster.forget_node(lost)?;
     }
+    let model = before.nodes().max_by_key(|(_, node)| (Some(node.id) == arguments.replaces, node.id));
+    let cores = arguments.cores_per_node.or(model.map(|(_, node)| node.shards)).unwrap_or(CORES_DEFAULT);
     for (host, zone) in &arguments.machines {
-        cluster.add_node(host, zone, arguments.cores_per_node)?;
+        cluster.add_node(host, zone, cores)?;
         // The router of a machine whose node is replaced goes on.
         if are_together && !before.has_router(host) {
             cluster.add_router(host, zone)?;
@@ -214,6 +229,7 @@ struct Files<'a> {
     directory: &'a Path,
     bundles: Bundles,
     cluster: &'a Cluster,
+    settings: &'a Settings,
 }
 
 impl Files<'_> {
@@ -242,11 +258,13 @@ impl Files<'_> {
                 }
             }
             self.bundles.add(host, &Owner::Node(NodeId(node.id)), term)?;
-            write(&directory.join("node.toml"), evenkeel_node::KEYS, &self.cluster.node_file(node, joins))?;
+            let config = self.cluster.node_file(node, joins);
+            self.settings.write(&directory.join("node.toml"), evenkeel_node::KEYS, config)?;
         }
         if machine.has_metadata {
             self.bundles.add(host, &Owner::Metadata, term)?;
-            write(&directory.join("metadata.toml"), metadata::KEYS, &self.cluster.metadata_file(machine))?;
+            let config = self.cluster.metadata_file(machine);
+            self.settings.write(&directory.join("metadata.toml"), metadata::KEYS, config)?;
         }
         if machine.has_router {
             let names = [host.to_owned()].into_iter().chain(self.cluster.http_names.iter().cloned());
@@ -254,10 +272,11 @@ impl Files<'_> {
             self.bundles.add(host, &Owner::Front(names.collect()), term)?;
             let (from, to) = (self.directory.join(OPERATOR).join(KEY_FILE), directory.join(KEY_FILE));
             fs::copy(&from, &to).map_err(file_error(&from))?;
-            write(&directory.join("router.toml"), evenkeel_router::KEYS, &self.cluster.router_file(machine))?;
+            let config = self.cluster.router_file(machine);
+            self.settings.write(&directory.join("router.toml"), evenkeel_router::KEYS, config)?;
         }
         match machine.gets_all_files() {
-            true => canaries::write_file(self.directory, self.cluster, host),
+            true => canaries::write_file(self.directory, self.cluster, self.settings, host),
             false => Ok(()),
         }
     }
@@ -271,7 +290,9 @@ fn read(file: &Path) -> Result<Cluster, InitError> {
 /// Writes a configuration in which each key is explained.
 fn write(path: &Path, keys: &[Section], values: &Value) -> Result<(), InitError> {
     let text = documented(keys, values).map_err(malformed(path))?;
-    fs::write(path, text).map_err(file_error(path))
+    // The options may hold credentials.
+    let mode = if values["archive"]["options"].is_null() { 0o644 } else { 0o600 };
+    evenkeel_driver::write_file(path, text.as_bytes(), mode).map_err(file_error(path))
 }
 
 fn file_error(path: &Path) -> impl FnOnce(io::Error) -> InitError {
@@ -295,6 +316,7 @@ mod tests {
     use evenkeel_node::metadata::MetadataConfig;
     use evenkeel_process::Overrides;
     use evenkeel_router::RouterConfig;
+    use serde_json::json;
 
     #[derive(Parser)]
     struct Command {
@@ -371,6 +393,75 @@ mod tests {
         assert_eq!(client.seeds, ["db1:7101", "db3:7101", "db4:7101", "db2:7101"]);
         let error = init(&directory, &["db3", "--add"]).unwrap_err();
         assert!(error.starts_with("db3 already has a node") && error.contains("--replaces 3"), "{error}");
+    }
+
+    #[test]
+    fn an_archive_is_validated_and_reaches_all_present_and_future_machines() {
+        use std::os::unix::fs::PermissionsExt;
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("cluster");
+        for (flags, reason) in [
+            (&["--archive", "/mnt/archive"][..], "s3://"),
+            (&["--archive", "s3://"], "bucket"),
+            (&["--archive", "s3://b", "--archive-option", "regoin=x"], "regoin"),
+            (&["--archive-option", "region=x"], "--archive <URL>"),
+            (&["--archive", "s3://b", "--add"], "--add"),
+        ] {
+            let error = init(&directory, &[&["db1"], flags].concat()).unwrap_err();
+            assert!(error.contains(reason) && !directory.exists(), "{error}");
+        }
+        init(&directory, &["db1", "--archive", "s3://b/p", "--archive-option", "region=x"]).unwrap();
+        init(&directory, &["db2", "--add"]).unwrap();
+        for machine in ["db1", "db2"].map(|host| directory.join(host)) {
+            let store = NodeConfig::load(&machine.join("node.toml")).unwrap().archive.unwrap().store();
+            assert!(store.url == "s3://b/p" && store.options == ["region=x"]);
+            assert!(
+                RouterConfig::load(&machine.join("router.toml")).unwrap().archive.unwrap().store() == store
+            );
+            assert_eq!(fs::metadata(machine.join("node.toml")).unwrap().permissions().mode() & 0o077, 0);
+        }
+    }
+
+    #[test]
+    fn added_machines_inherit_settings_but_not_identities() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("cluster");
+        init(&directory, &["db1", "db2", "db3", "--cores-per-node", "4"]).unwrap();
+        let read = |host: &str, file: &str| -> Value {
+            toml::from_str(&fs::read_to_string(directory.join(host).join(file)).unwrap()).unwrap()
+        };
+        let all = &["db1", "db2", "db3"][..];
+        let cases = [
+            (all, "node.toml", "cluster", "replace_after_seconds", json!(77), true),
+            (all, "node.toml", "admin", "listen", json!("0.0.0.0:9101"), true),
+            (all, "node.toml", "node", "listen", json!("10.0.0.1"), false),
+            (&all[1..2], "node.toml", "archive", "url", json!("file:///mnt/archive"), true),
+            (all, "router.toml", "http", "region", json!("eu-west-1"), true),
+            (all, "router.toml", "cluster", "zone", json!("other"), false),
+            (&all[..1], "router.toml", "authentication", "mode", json!("off"), false),
+            (all, "canary.toml", "alarms", "webhook_token_file", json!("token"), true),
+            (all, "canary.toml", "canary", "name", json!("first"), false),
+        ];
+        for (hosts, file, section, key, value, _) in &cases {
+            for host in *hosts {
+                let mut config = read(host, file);
+                config[section][key] = value.clone();
+                fs::write(directory.join(host).join(file), toml::to_string(&config).unwrap()).unwrap();
+                fs::write(directory.join(host).join("token"), "secret").unwrap();
+            }
+        }
+        // The only file with an archive is overwritten here.
+        init(&directory, &["db2", "--add", "--replaces", "2"]).unwrap();
+        init(&directory, &["db4", "--add"]).unwrap();
+        for (_, file, section, key, value, is_inherited) in cases {
+            assert_eq!(read("db4", file)[section][key] == value, is_inherited, "{file}: {section}.{key}");
+        }
+        assert!(directory.join("db4/token").exists());
+        let added = NodeConfig::load(&directory.join("db4/node.toml")).unwrap();
+        assert_eq!((added.node.id, added.node.replaces, added.own().shards), (5, None, 4));
+        fs::write(directory.join("db1/node.toml"), "[").unwrap();
+        assert!(init(&directory, &["db5", "--add"]).unwrap_err().contains("db1/node.toml"));
+        assert!(!directory.join("db5").exists());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! earlier version has made lack both until `init --add --canaries`.
 
 use super::cluster::{Cluster, Machine};
-use super::{InitError, file_error, malformed, write};
+use super::{InitError, Settings, file_error, malformed};
 use evenkeel_machines::{Fleet, Machine as Listed, written};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,11 +17,16 @@ fn path(directory: &Path, machine: &Machine) -> PathBuf {
 }
 
 /// Writes the file of the canary on a machine with a router. One that is there may have been changed, so it stays.
-pub fn write_file(directory: &Path, cluster: &Cluster, host: &str) -> Result<(), InitError> {
+pub fn write_file(
+    directory: &Path,
+    cluster: &Cluster,
+    settings: &Settings,
+    host: &str,
+) -> Result<(), InitError> {
     let is_it = |machine: &&Machine| machine.host == host && machine.has_router;
     match cluster.machines.iter().find(is_it) {
         Some(machine) if !path(directory, machine).exists() => {
-            write(&path(directory, machine), evenkeel_canary::KEYS, &cluster.canary_file(machine))
+            settings.write(&path(directory, machine), evenkeel_canary::KEYS, cluster.canary_file(machine))
         }
         _ => Ok(()),
     }

@@ -1,0 +1,171 @@
+//! The settings of new machines: those of `--archive`, or with `--add` those in the files of the existing machines.
+
+use super::cluster::Cluster;
+use super::{InitError, file_error, malformed, write};
+use clap::Args;
+use evenkeel_objects::{Store, StoreError, StoreSection};
+use evenkeel_process::keys::Section;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+const FILES: [&str; 4] = ["node.toml", "router.toml", "metadata.toml", "canary.toml"];
+/// Keys that describe one machine, or the cluster's membership when that machine was added.
+const NOT_INHERITED: [(&str, &[&str]); 5] = [
+    ("node", &["id", "data", "replaces"]),
+    ("cluster", &["id", "nodes", "seeds", "zone", "form", "catalogue_nodes"]),
+    ("metadata", &["listen"]),
+    ("canary", &["name", "endpoints"]),
+    ("alarms", &["watch"]),
+];
+/// Keys that name a file which `init` does not generate.
+const FILE_KEYS: [&str; 3] = ["authorities", "pass_file", "webhook_token_file"];
+
+/// The archive of a new cluster.
+#[derive(Args, Clone, Debug)]
+pub struct ArchiveArguments {
+    /// Object store for the archive, which backups and restores need.
+    ///
+    /// One of `s3://BUCKET/PREFIX`, `az://CONTAINER/PREFIX`, `gs://BUCKET/PREFIX`, or `file:///DIRECTORY` on a file
+    /// system that all machines share.
+    #[arg(long, value_name = "URL", conflicts_with = "add")]
+    archive: Option<String>,
+    /// An option of the object store, such as region=eu-central-1. Repeatable.
+    #[arg(long, value_name = "NAME=VALUE", requires = "archive", conflicts_with = "add")]
+    archive_option: Vec<String>,
+    /// Use the cloud's instance credentials for the object store.
+    #[arg(long, requires = "archive", conflicts_with = "add")]
+    archive_instance_credentials: bool,
+}
+
+/// A section or a top-level key of a configuration file.
+struct Setting {
+    file: &'static str,
+    name: String,
+    value: Value,
+    /// The directory of the machine that it is inherited from.
+    source: PathBuf,
+}
+
+/// What is added to the generated configuration of each new machine.
+#[derive(Default)]
+pub struct Settings {
+    settings: Vec<Setting>,
+    /// Comment lines for the printed script.
+    pub notes: String,
+}
+
+impl Settings {
+    /// The settings of a new cluster. The store is not contacted.
+    pub fn new(arguments: &ArchiveArguments) -> Result<Settings, StoreError> {
+        let Some(url) = &arguments.archive else {
+            let notes =
+                "# The cluster has no archive, and so no backups: see --archive and docs/archive.md.\n";
+            return Ok(Settings { settings: Vec::new(), notes: notes.to_owned() });
+        };
+        let options = &arguments.archive_option;
+        // A credentials file need not exist on this machine.
+        let checked = options.iter().filter(|option| !option.contains("=/")).cloned().collect();
+        let store = StoreSection { url: url.clone(), options: checked, instance_credentials: false };
+        let notes = match Store::open(&store, |_| None) {
+            Ok(_) if url.starts_with("file://") => {
+                "# First mount the archive's directory on all machines, writable by the user evenkeel.\n"
+            }
+            Err(StoreError::NoCredentials { .. }) if !arguments.archive_instance_credentials => {
+                "# Nodes and routers need credentials for the archive, in archive.options or their environment.\n"
+            }
+            Ok(_) | Err(StoreError::NoCredentials { .. }) => "",
+            Err(error) => return Err(error),
+        };
+        let mut section = json!({ "url": url });
+        if !options.is_empty() {
+            section["options"] = json!(options);
+        }
+        if arguments.archive_instance_credentials {
+            section["instance_credentials"] = json!(true);
+        }
+        let setting = |file| Setting {
+            file,
+            name: "archive".to_owned(),
+            value: section.clone(),
+            source: PathBuf::new(),
+        };
+        Ok(Settings { settings: ["node.toml", "router.toml"].map(setting).into(), notes: notes.to_owned() })
+    }
+
+    /// The settings of an existing cluster. Where machines differ in a section, its most common non-empty version wins.
+    pub fn inherit(directory: &Path, cluster: &Cluster) -> Result<Settings, InitError> {
+        let mut inherited = Settings::default();
+        for file in FILES {
+            let mut sections: BTreeMap<String, Vec<(&str, Value)>> = BTreeMap::new();
+            let hosts = cluster.machines.iter().map(|machine| machine.host.as_str());
+            let hosts: Vec<&str> = hosts.filter(|host| directory.join(host).join(file).exists()).collect();
+            for host in &hosts {
+                for (name, value) in read_inheritable(&directory.join(host).join(file))? {
+                    sections.entry(name).or_default().push((host, value));
+                }
+            }
+            for (name, versions) in sections {
+                let count = |value: &Value| versions.iter().filter(|(_, other)| other == value).count();
+                let most_common = versions.iter().rev().max_by_key(|(_, value)| count(value));
+                let (host, value) = most_common.cloned().expect("a section comes from at least one file");
+                if count(&value) < hosts.len() {
+                    inherited.notes +=
+                        &format!("# The machines differ in [{name}] of {file}; new files follow {host}.\n");
+                }
+                inherited.settings.push(Setting { file, name, value, source: directory.join(host) });
+            }
+        }
+        Ok(inherited)
+    }
+
+    /// Writes a generated configuration with these settings, and copies the files that they name.
+    pub fn write(&self, path: &Path, keys: &[Section], mut config: Value) -> Result<(), InitError> {
+        for setting in self.settings.iter().filter(|setting| path.ends_with(setting.file)) {
+            let Some(section) = setting.value.as_object() else {
+                config[&setting.name] = setting.value.clone();
+                continue;
+            };
+            for (key, value) in section {
+                let generated = &mut config[&setting.name][key];
+                // A machine with an IPv6 address must keep listening on it.
+                let is_ipv6 = generated.as_str().is_some_and(|address| address.starts_with('['));
+                if generated.is_null() || key == "listen" && !is_ipv6 {
+                    *generated = value.clone();
+                }
+            }
+            for name in FILE_KEYS.iter().filter_map(|key| section.get(*key)?.as_str()) {
+                let (from, to) = (setting.source.join(name), path.with_file_name(name));
+                if !name.contains('/') && from.exists() && !to.exists() {
+                    fs::copy(&from, &to).map_err(file_error(&from))?;
+                }
+            }
+        }
+        write(path, keys, &config)
+    }
+}
+
+fn read_inheritable(path: &Path) -> Result<Map<String, Value>, InitError> {
+    let text = fs::read_to_string(path).map_err(file_error(path))?;
+    let mut config: Map<String, Value> = toml::from_str(&text).map_err(malformed(path))?;
+    config.retain(|name, value| {
+        let Some(section) = value.as_object_mut() else { return true };
+        let excluded =
+            NOT_INHERITED.iter().find(|(known, _)| known == name).map_or(&[][..], |(_, keys)| keys);
+        section.retain(|key, value| {
+            !excluded.contains(&key.as_str()) && (key != "listen" || value.as_str().is_some_and(is_portable))
+        });
+        !section.is_empty()
+    });
+    Ok(config)
+}
+
+/// Whether any machine can listen on this address.
+fn is_portable(address: &str) -> bool {
+    match address.parse::<SocketAddr>() {
+        Ok(address) => address.ip().is_unspecified() || address.ip().is_loopback(),
+        Err(_) => matches!(address, "::" | "0.0.0.0"),
+    }
+}
