@@ -1,5 +1,6 @@
 //! What a router has of the archive: each worker a way to its store, and all of them together so much to do at a time.
 
+use crate::answer::api_error;
 use crate::config::ArchiveSection;
 use bytes::Bytes;
 use evenkeel_archive_format::names::{self, job_in};
@@ -11,7 +12,8 @@ use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::{ClusterId, JobId, Part};
 use evenkeel_objects::{Marker, Store, StoreError, StoreSection};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// Backups that are made at the same time.
@@ -22,6 +24,8 @@ const JOBS_MAX: usize = 4;
 const READ_AT_ONCE: usize = 16;
 /// Partitions whose chains are checked concurrently.
 const CHECKS_AT_ONCE: usize = 64;
+/// The nodes of a new cluster create the marker within this time.
+const MARKER_GRACE: Duration = Duration::from_secs(1);
 
 /// A worker's way to the archive.
 pub struct Archive {
@@ -37,6 +41,8 @@ pub struct Archive {
 pub struct Shared {
     section: ArchiveSection,
     marker: Arc<Marker>,
+    /// Once this is set, `marker` guards every request.
+    has_seen_marker: AtomicBool,
     backups: Arc<Semaphore>,
     jobs: Arc<Semaphore>,
     /// Turns true when the router stops.
@@ -61,6 +67,12 @@ fn open(section: &StoreSection) -> Result<Store, StoreError> {
     Store::open_retrying(section, |name| std::env::var(name).ok())
 }
 
+/// Whether any node archives its log.
+async fn nodes_archive(client: &Client) -> Result<bool, ApiError> {
+    let cores = client.archive_states().await.map_err(api_error)?;
+    Ok(cores.iter().any(|core| core.state.as_ref().is_ok_and(|state| state.is_on)))
+}
+
 impl Archive {
     /// The archive that a configuration names. `stop` turns true when the router stops.
     ///
@@ -75,7 +87,14 @@ impl Archive {
         let marker = Marker::required_once_seen(names::marker(cluster));
         let store = open(&section.store())?.guarded(marker.clone());
         let places = |count| Arc::new(Semaphore::new(count));
-        let shared = Shared { section, marker, backups: places(BACKUPS_MAX), jobs: places(JOBS_MAX), stop };
+        let shared = Shared {
+            section,
+            marker,
+            has_seen_marker: false.into(),
+            backups: places(BACKUPS_MAX),
+            jobs: places(JOBS_MAX),
+            stop,
+        };
         Ok(Archive { cluster, store, shared: Arc::new(shared) })
     }
 
@@ -93,18 +112,43 @@ impl Archive {
     /// # Errors
     /// The store does not do its part.
     pub async fn switch_on(&self, client: &Client) -> Result<(), ApiError> {
-        match self.store.get(&names::marker(self.cluster)).await {
-            Ok(_) => {}
-            Err(ObjectError::Absent(_)) => {
-                // If nodes archive already, this may be an empty mount point.
-                let cores = client.archive_states().await.unwrap_or_default();
-                if cores.iter().any(|core| core.state.as_ref().is_ok_and(|state| state.is_on)) {
-                    return Ok(());
-                }
-            }
-            Err(error) => return Err(store_error(error)),
+        if !self.is_recognised().await? && nodes_archive(client).await? {
+            // This may be an empty mount point.
+            return Ok(());
         }
         self.store.put(&names::switch(self.cluster), Bytes::new()).await.map_err(store_error)
+    }
+
+    /// Checks that the store is the nodes' archive. An empty mount point would hide records, and take new ones.
+    ///
+    /// # Errors
+    /// A ServiceUnavailable error if it is not, or if that cannot be determined.
+    pub async fn check_mounted(&self, client: &Client) -> Result<(), ApiError> {
+        if self.is_recognised().await? || !nodes_archive(client).await? {
+            return Ok(());
+        }
+        tokio::time::sleep(MARKER_GRACE).await;
+        if self.is_recognised().await? {
+            return Ok(());
+        }
+        let marker = names::marker(self.cluster);
+        let reason = format!("{marker} is missing: mount the archive on this router, or correct archive.url");
+        Err(store_error(ObjectError::Away(reason)))
+    }
+
+    /// Whether the store has the marker, or objects from nodes of a release without markers.
+    async fn is_recognised(&self) -> Result<bool, ApiError> {
+        if !self.shared.has_seen_marker.load(Ordering::Relaxed) {
+            match self.store.get(&names::marker(self.cluster)).await {
+                Ok(_) => self.shared.has_seen_marker.store(true, Ordering::Relaxed),
+                Err(ObjectError::Absent(_)) => {
+                    let listed = self.store.list(&names::tables(self.cluster), "").await;
+                    return Ok(!listed.map_err(store_error)?.objects.is_empty());
+                }
+                Err(error) => return Err(store_error(error)),
+            }
+        }
+        Ok(true)
     }
 
     /// Checks that the store, as this router sees it, has every object that a restore of these parts starts from.

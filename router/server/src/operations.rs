@@ -87,6 +87,13 @@ impl Call<'_> {
         self.archive.ok_or_else(|| unavailable("this router has no [archive] section"))
     }
 
+    /// The archive, for requests that read or write records of backups and jobs.
+    async fn mounted_archive(&self) -> Result<&Archive, ApiError> {
+        let archive = self.archive()?;
+        Box::pin(archive.check_mounted(self.client)).await?;
+        Ok(archive)
+    }
+
     /// Opens a table for a request for items; `hint` tells what is known of the key. What is done with the table has the time
     /// that this leaves of one operation's.
     async fn open(&self, name: &str, hint: impl Fn() -> KeyHint) -> Result<Opened, ApiError> {

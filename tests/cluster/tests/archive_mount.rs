@@ -50,6 +50,33 @@ async fn restored_count(cluster: &Cluster, name: &str) -> u64 {
 }
 
 #[tokio::test]
+async fn a_router_that_starts_without_the_mount_writes_no_job_record() {
+    let (directory, store) = (data_directory(), data_directory());
+    let change = |node: &mut toml::Table| {
+        let section = format!("url = \"file://{}\"", store.path().display());
+        node.insert("archive".to_owned(), section.parse::<toml::Table>().unwrap().into());
+    };
+    let cluster = Cluster::start(binary::evenkeel(), directory.path(), change).await;
+    until_failing(&cluster, "", 0).await;
+    let (http, mount_point) = (&mut cluster.http().await, directory.path().join("archive"));
+    let import = json!({
+        "S3BucketSource": { "S3Bucket": "files" },
+        "InputFormat": "DYNAMODB_JSON",
+        "TableCreationParameters": evenkeel_cluster_tests::http::create_table(TABLE, &[("id", "S")]),
+    });
+    let requests = [("ImportTable", import), ("ListImports", json!({})), ("ListBackups", json!({}))];
+    for (operation, body) in &requests {
+        let answer = http.try_call(operation, body).await.unwrap();
+        assert!(answer.status == 503 && answer.text().contains("mount the archive"), "{}", answer.text());
+    }
+    assert!(!mount_point.exists());
+    std::os::unix::fs::symlink(store.path(), mount_point).unwrap();
+    for (operation, body) in requests {
+        http.call(operation, body).await;
+    }
+}
+
+#[tokio::test]
 async fn nodes_serve_without_their_archive_and_write_to_no_other_directory() {
     let (directory, program) = (data_directory(), binary::evenkeel());
     let data = directory.path();

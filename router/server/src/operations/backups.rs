@@ -140,7 +140,7 @@ pub(super) async fn find(archive: &Archive, asked: &JobArn) -> Result<Kept, ApiE
 /// DescribeBackup.
 pub async fn describe(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request = call.read(request::OneBackup::parse).await?;
-    let found = find(call.archive()?, &request.backup).await?;
+    let found = find(call.mounted_archive().await?, &request.backup).await?;
     Ok(described(call, &found, false))
 }
 
@@ -153,7 +153,7 @@ fn described(call: &Call<'_>, found: &Kept, is_deleted: bool) -> Answer {
 /// DeleteBackup.
 pub async fn delete(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request = call.read(request::OneBackup::parse).await?;
-    let archive = call.archive()?;
+    let archive = call.mounted_archive().await?;
     let found = find(archive, &request.backup).await?;
     if let Some(expires_ms) = found.backup.expires_ms {
         return Err(ApiError::validation(format!(
@@ -177,7 +177,7 @@ pub async fn delete(call: &Call<'_>) -> Result<Answer, ApiError> {
 /// ListBackups: those of tables that the sender has a right to.
 pub async fn list(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request = call.read(request::ListBackups::parse).await?;
-    let archive = call.archive()?;
+    let archive = call.mounted_archive().await?;
     let is_wanted = |kept: &Kept| {
         let is_of_table = request.table.as_ref().is_none_or(|table| **table == *kept.table.name);
         let is_of_kind = request.kind.is_none_or(|kind| kind == kept.backup.kind) && !request.is_of_others;

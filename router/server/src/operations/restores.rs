@@ -38,7 +38,7 @@ pub async fn to_point_in_time(call: &Call<'_>) -> Result<Answer, ApiError> {
 pub async fn from_backup(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request = call.read(request::RestoreTableFromBackup::parse).await?;
     WithoutEffect::check(request.overrides.without_effect, call.accept_without_effect)?;
-    let found = backups::find(call.archive()?, &request.backup).await?;
+    let found = backups::find(call.mounted_archive().await?, &request.backup).await?;
     is_free(call, &request.target).await?;
     let arn = table_arn(call.region, &found.table.name);
     let content = Content {

@@ -26,7 +26,7 @@ const PERIOD_MS: RangeInclusive<u64> = 15 * 60 * 1000..=24 * 3600 * 1000;
 /// ExportTableToPointInTime.
 pub async fn export(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request = call.read(ExportTable::parse).await?;
-    let (archive, name) = (call.archive()?, &*request.table);
+    let (archive, name) = (call.mounted_archive().await?, &*request.table);
     if let Some(known) = Jobs::new(archive, JobKind::Export).repeated(&request.asked).await? {
         return Ok(described(JobKind::Export, known));
     }
@@ -156,7 +156,7 @@ fn period_fault((from_ms, to_ms): (u64, u64), created_ms: u64, now_ms: u64) -> O
 /// ImportTable.
 pub async fn import(call: &Call<'_>) -> Result<Answer, ApiError> {
     let ImportTable { table, bucket, prefix, format, asked } = call.read(ImportTable::parse).await?;
-    let archive = call.archive()?;
+    let archive = call.mounted_archive().await?;
     if let Some(known) = Jobs::new(archive, JobKind::Import).repeated(&asked).await? {
         return Ok(described(JobKind::Import, known));
     }
@@ -206,14 +206,14 @@ async fn describe(
     parse: fn(&[u8]) -> Result<OneJob, ApiError>,
 ) -> Result<Answer, ApiError> {
     let OneJob { job } = call.read(parse).await?;
-    let found = Jobs::new(call.archive()?, kind).find(job.id, &job.table).await?;
+    let found = Jobs::new(call.mounted_archive().await?, kind).find(job.id, &job.table).await?;
     Ok(described(kind, found.ok_or_else(|| no_such_job(arn, &job.asked))?))
 }
 
 /// ListExports: those of tables that the sender has a right to.
 pub async fn list_exports(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request = call.read(ListJobs::parse_exports).await?;
-    let jobs = Jobs::new(call.archive()?, JobKind::Export);
+    let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Export);
     let (found, last) = jobs.list(&request, |table| call.caller.sees(table)).await?;
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_exports(&mut out, &found, last.map(|id| id.to_string()));
@@ -223,7 +223,7 @@ pub async fn list_exports(call: &Call<'_>) -> Result<Answer, ApiError> {
 /// ListImports: those of tables that the sender has a right to.
 pub async fn list_imports(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request = call.read(ListJobs::parse_imports).await?;
-    let jobs = Jobs::new(call.archive()?, JobKind::Import);
+    let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Import);
     let (found, last) = jobs.list(&request, |table| call.caller.sees(table)).await?;
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_imports(&mut out, &found, last.map(import_token));
