@@ -4,8 +4,9 @@
 #
 #   tests/cluster/archive/run.sh [EVENKEEL]
 #
-# EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY. EVENKEEL_ONLY runs one test: `cost`, which needs no S3
-# server, `restore` or `torment`. EVENKEEL_MINUTES: how long nodes are killed in the last one, 10 by default.
+# EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY. EVENKEEL_ONLY runs one test: `cost` or `wipe`, which need
+# no S3 server, `restore` or `torment`. EVENKEEL_MINUTES: how long faults last, by default 10 in `torment` and 3 in `wipe`.
+# EVENKEEL_FAKETIME names libfaketimeMT.so.1, which `wipe` needs; by default that of Debian's package libfaketime.
 # EVENKEEL_GARAGE names the S3 server, which is Garage; without it that is built, which takes a quarter of an hour once, and
 # kept under target. It listens at port EVENKEEL_S3_PORT of this machine, 18997 by default, and at the next one.
 # The last line is `N passed, M failed`. What cannot run says NOT RUN and exits 1.
@@ -29,8 +30,8 @@ binary=${1:-${EVENKEEL_BINARY:-}}
 [ -x "$binary" ] || not_run "$binary is no program"
 binary=$(realpath "$binary")
 case $only in
-"" | cost | restore | torment) ;;
-*) not_run "EVENKEEL_ONLY is $only, and not cost, restore or torment" ;;
+"" | cost | restore | torment | wipe) ;;
+*) not_run "EVENKEEL_ONLY is $only, and not cost, restore, torment or wipe" ;;
 esac
 
 mkdir -p "$target"
@@ -105,7 +106,11 @@ if [ "${only:-cost}" = cost ]; then
     free_kib=$(df --output=avail -k /dev/shm 2>/dev/null | tail -1) || free_kib=0
     [ "$free_kib" -ge "$memory_kib" ] || not_run "there are no $((memory_kib >> 20)) GiB in /dev/shm"
 fi
-if [ "$only" != cost ]; then
+if [ "${only:-wipe}" = wipe ]; then
+    export EVENKEEL_FAKETIME=${EVENKEEL_FAKETIME:-/usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1}
+    [ -f "$EVENKEEL_FAKETIME" ] || not_run "$EVENKEEL_FAKETIME is missing: install libfaketime"
+fi
+if [ "$only" != cost ] && [ "$only" != wipe ]; then
     start_server
 fi
 

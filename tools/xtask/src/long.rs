@@ -36,6 +36,8 @@ enum ArchiveTest {
     Restore,
     /// Nodes are killed while the S3 server fails half the time, and for minutes
     Torment,
+    /// After faults the cluster is destroyed, and every backup is restored; needs libfaketime, but no S3 server
+    Wipe,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]

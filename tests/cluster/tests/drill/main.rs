@@ -8,6 +8,7 @@
 mod cost;
 mod restore;
 mod torment;
+mod wipe;
 
 use evenkeel_client::{Client, RecoveryChange};
 use std::path::Path;

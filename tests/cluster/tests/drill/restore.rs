@@ -188,7 +188,7 @@ fn moment(second: u64) -> String {
 }
 
 /// The id of the cluster in a directory.
-fn id_of(data: &Path) -> String {
+pub fn id_of(data: &Path) -> String {
     let text = std::fs::read_to_string(data.join("node-1/node.toml")).expect("each node has its file");
     let node: toml::Table = text.parse().expect("it is TOML");
     node["cluster"]["id"].as_str().expect("every cluster has one").to_owned()

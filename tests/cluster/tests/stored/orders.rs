@@ -1,8 +1,9 @@
 //! The directory of 564a2dec. Its table `orders` was written by transactions and has a global and a local index, a
 //! stream, TTL, point-in-time recovery and a backup of its first 600 items.
 
-use super::{assert_same, expected, items_of, opens_whole, scanned, stored, unpack};
+use super::{assert_same, expected, found, items_of, opens_whole, scanned, stored, unpack};
 use crate::archive::ask_until;
+use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -52,6 +53,26 @@ async fn indexes_settings_and_the_backup_of_564a2dec_still_work() {
     ask_until(http, "DescribeTable", &json!({ "TableName": "restored" }), is_active).await;
     assert_same(&items_of(http, "restored", TABLE).await, &lines(&orders[..600]), "in the backup");
     assert_eq!(dev.stop().status.code(), Some(0));
+}
+
+#[tokio::test]
+async fn the_archive_and_the_backup_of_564a2dec_restore_from_the_store_alone() {
+    let (old, new) = (data_directory(), data_directory());
+    let lost = unpack(stored(COMMIT, KILLED), old.path());
+    std::fs::rename(lost.join("archive"), old.path().join("store")).unwrap();
+    std::fs::rename(lost.join("users.key"), new.path().join("users.key")).unwrap();
+    std::fs::remove_dir_all(lost).unwrap();
+    let url = format!("file://{}/store", old.path().display());
+    printed(&["archive", "verify", "--content", "--url", &url]).await;
+
+    let dev = Dev::start(new.path());
+    let done = dev.json_of(&["restore", "cluster", "--url", &url]);
+    assert_eq!([&done["users"], &done["tables"], &done["backups"]], [1, 5, 1], "{done}");
+    assert_same(&found(&dev).await, &expected(COMMIT), "in the restored cluster");
+    dev.text_of(&["restore", "backup", "first-600", "restored", "--url", &url]);
+    let (http, orders) = (&mut dev.http().await, orders());
+    check_indexes(http, &orders).await;
+    assert_same(&items_of(http, "restored", TABLE).await, &lines(&orders[..600]), "in the backup");
 }
 
 /// The items of the table, in the order in which they were written.
