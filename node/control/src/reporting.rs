@@ -4,6 +4,8 @@
 //! As much is said on a bad day as on a good one, and a report costs the same however many groups there are: the shard
 //! says which ones have come, changed or gone, and a few others have their turn. Whoever calls says how a shard is asked.
 
+mod outage;
+
 use crate::ControlError;
 use crate::limits::{
     GROUPS_CHANGED_MAX, GROUPS_IN_TURN_MAX, REPORT_EVERY, REPORT_PATIENCE, REPORT_SOON, TRAFFIC_AVERAGED_OVER,
@@ -13,6 +15,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId, Place, ShardId};
 use evenkeel_partition::{LedNews, Partition, Shard};
 use evenkeel_wire::message::{GroupReport, Heard, NodeAddress, ShardLoad, ShardReport};
+use outage::OutageLog;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -239,6 +242,7 @@ pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = Told>>(
     is_heard: &Cell<bool>,
 ) {
     let (news, mut leader, mut guide, mut refused) = (shard.led_news(), None, None, String::new());
+    let mut outage = OutageLog::new(reporter.own, runtime.now_ns());
     loop {
         let report = reporter.report(shard, &news, nodes.map().version, free_bytes(), runtime.now_ns());
         let report = Rc::new(report);
@@ -247,7 +251,12 @@ pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = Told>>(
         holders.sort_by_key(|holder| shard.is_silent(holder.node));
         let asked: VecDeque<Place> = leader.take().into_iter().chain(holders).chain(guide).collect();
         let ask = |place| runtime.within(REPORT_PATIENCE, ask(place, report.clone()));
-        let (told, is_anybody_there) = tell(asked, ask).await;
+        let mut unreachable = Vec::new();
+        let (told, is_anybody_there) = tell(asked, ask, &mut unreachable).await;
+        match told {
+            Some(_) => outage.leader_responded(runtime.now_ns()),
+            None => outage.no_leader(runtime.now_ns(), &unreachable),
+        }
         match told {
             Some((place, Told::Heard(heard))) => {
                 reporter.hear(heard.upto);
@@ -273,6 +282,7 @@ pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = Told>>(
 async fn tell<Asking: Future<Output = Option<Told>>>(
     mut places: VecDeque<Place>,
     ask: impl Fn(Place) -> Asking,
+    unreachable: &mut Vec<Place>,
 ) -> (Option<(Place, Told)>, bool) {
     let (mut asked, mut is_anybody_there) = (Vec::new(), false);
     while let Some(place) = places.pop_front() {
@@ -285,7 +295,7 @@ async fn tell<Asking: Future<Output = Option<Told>>>(
         match told {
             Told::Heard(_) | Told::Refused(_) => return (Some((place, told)), true),
             Told::Elsewhere(leader) => leader.into_iter().for_each(|leader| places.push_front(leader)),
-            Told::Silent => {}
+            Told::Silent => unreachable.push(place),
         }
     }
     (None, is_anybody_there)
@@ -403,7 +413,7 @@ mod tests {
         };
         let tell = |nodes: &[u32]| {
             let places = nodes.iter().map(|&node| place(node)).collect();
-            runtime.block_on(&MemoryDisk::automatic(), tell(places, ask))
+            runtime.block_on(&MemoryDisk::automatic(), tell(places, ask, &mut Vec::new()))
         };
         let heard = Told::Heard(Heard { upto: 4, map: None });
         assert_eq!(tell(&[1, 2, 3, 5]), (Some((place(3), heard)), true));

@@ -1,8 +1,11 @@
 //! The problems of a cluster, for Evenkeel's own tools. This module is not part of the stable API.
 
+mod probe;
+
 pub use evenkeel_wire::message::{
     ClusterHealth, FailingJob, PreparedTransaction, Problems, ReplicaCondition, ReplicaProblem,
 };
+pub use probe::{ProbedNode, probe};
 
 use crate::client::Client;
 use crate::error::Error;

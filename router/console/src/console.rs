@@ -2,12 +2,13 @@
 
 use crate::availability::Days;
 use crate::kept::{Kept, KeptBy};
+use crate::outage::{Outage, RECOVER};
 use crate::verdict::verdict;
 use crate::{heat, pages, shown, slow};
 use bytes::Bytes;
 use evenkeel_availability::is_own;
 use evenkeel_client::health::{self, ClusterHealth};
-use evenkeel_client::{Client, Error, NodeVersions, TableRow, now_s};
+use evenkeel_client::{Client, ClientConfig, Error, NodeVersions, TableRow, now_s};
 use evenkeel_model::catalogue::is_hidden;
 use evenkeel_process::{Asked, Guard, Site, WebServer};
 use http_body_util::Full;
@@ -47,7 +48,10 @@ const HEADERS: [(HeaderName, &str); 5] = [
 /// The console of one cluster. Each question is asked once, however many browsers look, and none while nobody looks.
 pub struct Console {
     client: Arc<OnceLock<Client>>,
+    /// For contacting the nodes directly during an outage.
+    config: ClientConfig,
     is_guarded: bool,
+    outage: Kept,
     cluster: Kept,
     versions: Kept,
     tables: Kept,
@@ -81,13 +85,16 @@ impl Console {
     /// If it cannot listen at the address, or cannot start its thread.
     pub fn open(
         client: Arc<OnceLock<Client>>,
+        config: ClientConfig,
         address: SocketAddr,
         guard: Option<Guard>,
     ) -> io::Result<WebServer> {
         let seconds = Duration::from_secs;
         let console = Console {
             client,
+            config,
             is_guarded: guard.is_some(),
+            outage: Kept::new(seconds(2)),
             cluster: Kept::new(seconds(2)),
             versions: Kept::new(seconds(60)),
             tables: Kept::new(seconds(10)),
@@ -130,6 +137,11 @@ impl Console {
         };
         answer.map_err(Fault::Failed)
     }
+
+    async fn outage(&self) -> Option<Value> {
+        let probe = async { health::probe(&self.config).await.map(|nodes| Outage::new(nodes).as_json()) };
+        serde_json::from_slice(&self.outage.get(probe).await.ok()?).ok()
+    }
 }
 
 impl Site for Console {
@@ -151,8 +163,11 @@ impl Site for Console {
             match self.data(&asked.uri).await {
                 Ok(json) => plain(StatusCode::OK, "application/json", json),
                 Err(fault) => {
-                    let told = json!({ "error": fault.to_string() }).to_string();
-                    plain(fault.status(), "application/json", told.into())
+                    let mut body = json!({ "error": fault.to_string() });
+                    if asked.uri.path() == "/data/cluster" {
+                        body["outage"] = self.outage().await.into();
+                    }
+                    plain(fault.status(), "application/json", body.to_string().into())
                 }
             }
         };
@@ -204,7 +219,9 @@ async fn cluster(client: &Client) -> Result<Value, Error> {
     // Nodes of an earlier version know of none.
     let (ClusterHealth { state, problems, .. }, servers) = (health?, servers.unwrap_or_default());
     let mut shown = shown::cluster(&state, &servers);
-    shown["verdict"] = json!(verdict(&state, &servers).with(&problems));
+    let mut verdict = verdict(&state, &servers).with(&problems);
+    verdict.todo.extend((state.without_quorum() > 0).then(|| RECOVER.to_owned()));
+    shown["verdict"] = json!(verdict);
     shown["problems"] = crate::problems::as_json(&problems);
     Ok(shown)
 }

@@ -6,6 +6,7 @@ mod availability;
 mod console;
 mod heat;
 mod kept;
+pub mod outage;
 mod pages;
 pub mod problems;
 pub mod shown;

@@ -58,7 +58,7 @@ export async function ask(path, within = ANSWERED_WITHIN) {
   });
   const cut = answer.ok ? NO_CONSOLE : `The console returned status ${answer.status}.`;
   const told = await answer.json().catch(() => ({ error: cut }));
-  if (told.error) throw new Error(told.error);
+  if (told.error) throw new Error(told.error, { cause: told });
   return told;
 }
 
@@ -69,12 +69,12 @@ export function watch(path, seconds, show, fail, within) {
     clearTimeout(timer);
     if (document.hidden) return;
     const mine = ++turn;
-    const [told, fault] = await ask(path(), within).then((data) => [data], (error) => [undefined, error.message]);
+    const [told, fault] = await ask(path(), within).then((data) => [data], (error) => [error.cause, error.message]);
     // Somebody has asked for something else meanwhile.
     if (mine !== turn) return;
     timer = setTimeout(look, seconds * 1000);
     if (fault === undefined) show(told);
-    else fail(fault);
+    else fail(fault, told);
   }
   document.addEventListener('visibilitychange', look);
   look();

@@ -79,7 +79,22 @@ function nodeTile(node, { copies_wanted: wanted, replace_after_ms: patience }) {
     more(room, `${size(free)} free`), more(`${node.host}:${node.port}`));
 }
 
-watch(() => '/data/cluster', 2, showState, (message) => {
+/** Without a leader: which nodes respond when they are contacted directly. */
+function showOutage({ summary, steps, nodes }) {
+  say('now', `${summary[0].toUpperCase()}${summary.slice(1)}.`, steps);
+  byId('state').classList.remove('is-stale');
+  byId('clock').textContent = new Date().toLocaleTimeString('en-GB');
+  const tile = ({ node, address, catalogue, reachable, error }) => make('li', { class: `node is-${reachable ? 'up' : 'down'}` },
+    make('p', { class: 'life' }, make('b', {}, node === null ? 'Seed' : `Node ${node}`),
+      make('span', {}, reachable ? '● responds' : '✕ unreachable')),
+    [catalogue && 'catalogue replica', address, error].filter(Boolean).map((text) => make('p', { class: 'more' }, text)));
+  fill(byId('zones'), [...groups(nodes, (node) => node.zone)].map(([name, members]) =>
+    make('div', { class: 'zone' }, make('h3', {}, `Zone ${name || 'unknown'}`), make('ul', {}, members.map(tile)))));
+  fill(byId('facts'));
+}
+
+watch(() => '/data/cluster', 2, showState, (message, response) => {
+  if (response?.outage) return showOutage(response.outage);
   byId('state').classList.add('is-stale');
   if (message === NO_CONSOLE) {
     say('now', NO_CONSOLE, ['Restart `evenkeel console`. Until then the cluster status is unknown']);

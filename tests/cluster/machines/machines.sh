@@ -96,7 +96,7 @@ await_copies() {
     local said
     for _ in $(seq 300); do
         said=$(evenkeel status 2>&1) || true
-        if [[ $said = *"with three copies" && ! $said =~ joining|suspect|down ]]; then
+        if [[ $said = *partition?(s)" with three copies"* && ! $said =~ joining|suspect|down ]]; then
             return
         fi
         sleep 1

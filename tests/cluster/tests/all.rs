@@ -24,6 +24,7 @@ mod load;
 mod lost_cluster;
 mod metadata;
 mod native;
+mod no_quorum;
 mod nodes;
 mod observing;
 mod old_copy;

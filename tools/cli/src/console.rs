@@ -68,7 +68,7 @@ pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
     config.follow_users = guard.is_some();
     runtime.block_on(async {
         let mut signals = StopSignals::catch()?;
-        let server = Console::open(connected.clone(), address, guard);
+        let server = Console::open(connected.clone(), config.clone(), address, guard);
         let server = server.map_err(|source| ConsoleError::Listen { address, source })?;
         announce(format_args!("console: http://{}", server.address()));
         tokio::select! {

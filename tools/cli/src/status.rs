@@ -1,13 +1,15 @@
 //! `evenkeel status`: how a cluster is, in a few lines. What is as it should be takes one of them.
 
 mod archive;
+mod outage;
 
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::nodes::life;
 use crate::output::{Output, columns, print, print_json, span};
 use clap::Args;
 use evenkeel_client::health::{self, ClusterHealth, Problems};
-use evenkeel_client::{ClusterState, EndangeredPartition, HealingState, MetadataReport, NodeState};
+use evenkeel_client::{Blame, ClusterState, EndangeredPartition, HealingState, MetadataReport, NodeState};
+use evenkeel_console::outage::RECOVER;
 use evenkeel_console::problems;
 use evenkeel_console::shown::{self, awaited, has_single_copies, present};
 use evenkeel_model::{NodeId, NodeLife};
@@ -29,7 +31,7 @@ pub struct StatusArguments {
 /// # Errors
 /// See [`ClusterError`].
 pub fn run(arguments: &StatusArguments) -> Result<(), ClusterError> {
-    arguments.cluster.ask(async |client| {
+    let result = arguments.cluster.ask(async |client| {
         let ClusterHealth { state, problems, .. } = health::describe(client).await?;
         // Nodes of an earlier version know of none.
         let servers = client.metadata_servers().await.unwrap_or_default();
@@ -48,7 +50,11 @@ pub fn run(arguments: &StatusArguments) -> Result<(), ClusterError> {
             }
         }
         Ok(())
-    })
+    });
+    if matches!(&result, Err(ClusterError::Cluster(error)) if error.blame() != Blame::Application) {
+        outage::report(&arguments.cluster)?;
+    }
+    result
 }
 
 fn text(state: &ClusterState, problems: &Problems) -> String {
@@ -67,6 +73,9 @@ fn text(state: &ClusterState, problems: &Problems) -> String {
     lines.extend(state.healing.as_ref().map(progress));
     lines.extend(state.endangered.iter().map(|partition| endangered(state, problems, partition)));
     lines.extend(unnamed(state));
+    if state.without_quorum() > 0 {
+        lines.push(format!("some partitions have no quorum: {RECOVER}"));
+    }
     lines.extend(problems::lines(problems));
     lines.extend(state.waiting.iter().cloned());
     lines.join("\n") + "\n"

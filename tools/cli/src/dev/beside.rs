@@ -94,9 +94,10 @@ impl Beside {
 }
 
 async fn console(port: u16, cluster: &LocalCluster) -> Result<(WebServer, Client), BesideError> {
-    let client = Client::connect(ClientConfig::from_file(&cluster.client_file())?).await?;
+    let config = ClientConfig::from_file(&cluster.client_file())?;
+    let client = Client::connect(config.clone()).await?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    match Console::open(Arc::new(OnceLock::from(client.clone())), address, None) {
+    match Console::open(Arc::new(OnceLock::from(client.clone())), config, address, None) {
         Ok(server) => Ok((server, client)),
         Err(source) => {
             client.close().await;

@@ -1,4 +1,4 @@
-//! What `evenkeel status` says of the archive: nothing, unless some node keeps one.
+//! What `evenkeel status` says of the archive.
 
 use crate::output::{size, span};
 use evenkeel_client::{ArchiveState, ClusterState, CoreArchive};
@@ -6,12 +6,21 @@ use evenkeel_model::{NodeId, NodeLife, Place};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
+const NOT_CONFIGURED: &str = "no archive is configured, so there are no backups: see docs/archive.md\n";
+const NOT_STARTED: &str =
+    "no archive yet: it starts with the first backup, or when point-in-time recovery is enabled\n";
+
 /// One line if all is well, and one for each fault.
 pub fn text(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> String {
     let known = cores.iter().filter_map(|core| Some((core.core, core.state.as_ref().ok()?)));
     let kept: Vec<(Place, &ArchiveState)> = known.filter(|(_, state)| state.is_on).collect();
     if kept.is_empty() {
-        return String::new();
+        let explain = |core: &CoreArchive| match &core.state {
+            Ok(_) => Some(NOT_STARTED),
+            // An unreachable node may have one.
+            Err(reason) => reason.contains("[archive]").then_some(NOT_CONFIGURED),
+        };
+        return cores.iter().find_map(explain).unwrap_or_default().to_owned();
     }
     let unsent_bytes = kept.iter().map(|(_, state)| state.unsent_bytes).sum();
     let mut lines = vec![format!("archiving is on, with {} of WAL left to upload", size(unsent_bytes))];
@@ -106,7 +115,8 @@ mod tests {
         let said = |cores: &[CoreArchive]| text(cores, &cluster, 1_000_000);
         let whole = "archiving is on, with 1.0 MiB of WAL left to upload\n";
         assert_eq!(said(&[core(1, Ok(kept.clone()))]), whole);
-        assert_eq!(said(&[core(1, Err("no section [archive]")), core(2, Ok(ArchiveState::default()))]), "");
+        assert_eq!(said(&[core(1, Err("no section [archive]"))]), NOT_CONFIGURED);
+        assert_eq!(said(&[core(1, Err("timeout")), core(2, Ok(ArchiveState::default()))]), NOT_STARTED);
         let failing = ArchiveState {
             sent_ms: 400_000,
             gaps: 2,

@@ -1,0 +1,71 @@
+//! Contacts each node directly. Only the handshake is used, so this needs no quorum and works with every release.
+
+use crate::abreast::all;
+use crate::client::dialer;
+use crate::config::ClientConfig;
+use crate::error::Error;
+use crate::router_seed;
+use evenkeel_caller::Target;
+use evenkeel_model::{NodeId, ShardId};
+use std::collections::BTreeMap;
+
+/// A node, or a seed that belongs to no known node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProbedNode {
+    /// `None` for such a seed.
+    pub node: Option<NodeId>,
+    /// Its availability zone; empty if unknown.
+    pub zone: String,
+    /// Its host and port; empty if unknown.
+    pub address: String,
+    /// Whether it has a replica of the catalogue, according to the nodes that respond.
+    pub holds_catalogue: bool,
+    /// Why it is unreachable; `None` if it responds.
+    pub error: Option<String>,
+}
+
+/// Contacts the seeds, and all nodes that they know directly or indirectly.
+///
+/// # Errors
+/// The certificates are invalid, or no socket can be opened.
+pub async fn probe(config: &ClientConfig) -> Result<Vec<ProbedNode>, Error> {
+    let dialer = dialer(config, Default::default())?;
+    let (mut greetings, mut errors, mut pending) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    for seed in all(config.seeds.iter().map(|seed| router_seed::nodes(seed)).collect()).await {
+        match seed {
+            Ok(addresses) => pending.extend(addresses),
+            Err(failure) => drop(errors.insert(failure.address, failure.reason)),
+        }
+    }
+    let address_of = |node: &_| Target::of(node, ShardId(0)).map(|target| target.address.to_string());
+    while !pending.is_empty() {
+        let results = all(pending.iter().map(|address| dialer.dial(address)).collect()).await;
+        for (address, result) in pending.into_iter().zip(results) {
+            match result {
+                Ok(connection) => drop(greetings.insert(address, connection.greeting().clone())),
+                Err(failure) => drop(errors.insert(address, failure.to_string())),
+            }
+        }
+        pending = dialer.nodes().iter().filter_map(address_of).collect();
+        pending.retain(|address| !greetings.contains_key(address) && !errors.contains_key(address));
+    }
+    dialer.endpoint().close();
+
+    let mut nodes = BTreeMap::new();
+    for node in dialer.nodes() {
+        let address = address_of(&node).unwrap_or_default();
+        let responds = greetings.values().any(|greeting| greeting.place.node == node.id);
+        let error = errors.remove(&address).unwrap_or_else(|| "another node uses its address".to_owned());
+        let (id, zone, error) = (node.id, node.zone, (!responds).then_some(error));
+        nodes.insert(id, ProbedNode { node: Some(id), zone, address, holds_catalogue: false, error });
+    }
+    // A replica knows the current members. Another node that has restarted knows only those in its configuration.
+    let best = greetings.values().max_by_key(|one| (one.catalogue.contains(&one.place), one.catalogue.len()));
+    for member in best.iter().flat_map(|greeting| &greeting.catalogue) {
+        let error = Some("its address is unknown".to_owned());
+        let unknown = ProbedNode { node: Some(member.node), error, ..ProbedNode::default() };
+        nodes.entry(member.node).or_insert(unknown).holds_catalogue = true;
+    }
+    let seed = |(address, error)| ProbedNode { address, error: Some(error), ..ProbedNode::default() };
+    Ok(nodes.into_values().chain(errors.into_iter().map(seed)).collect())
+}

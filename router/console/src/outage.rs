@@ -1,0 +1,92 @@
+//! What `evenkeel status` and the console show when the catalogue's leader does not respond.
+
+use evenkeel_client::health::ProbedNode;
+use serde_json::{Value, json};
+
+/// The way out of a permanent loss of quorum.
+pub const RECOVER: &str = "if the unreachable nodes are lost for good, stop the others and run `evenkeel recover --data \
+                           DIR`; see docs/disaster-recovery.md";
+
+/// The diagnosis of an outage.
+#[derive(Clone, Debug)]
+pub struct Outage {
+    /// All known nodes.
+    pub nodes: Vec<ProbedNode>,
+    /// Whether a majority of the catalogue's replicas respond.
+    pub has_quorum: bool,
+    /// What is wrong.
+    pub summary: String,
+    /// What to do, in order.
+    pub steps: [&'static str; 2],
+}
+
+impl Outage {
+    /// Interprets a [probe](evenkeel_client::health::probe).
+    pub fn new(nodes: Vec<ProbedNode>) -> Outage {
+        let replicas = nodes.iter().filter(|node| node.holds_catalogue);
+        let (total, up) = (replicas.clone().count(), replicas.filter(|node| node.error.is_none()).count());
+        let (needed, count) = (total / 2 + 1, format!("{up} of {total} catalogue replicas reachable"));
+        let restart =
+            "start the unreachable nodes, or repair the network: the cluster then resumes by itself";
+        let (summary, steps) = if nodes.iter().all(|node| node.error.is_some()) {
+            let check = "check that the nodes run, and this machine's network, seeds and certificates";
+            (
+                "no node is reachable".to_owned(),
+                [check, "if all machines are lost, see docs/disaster-recovery.md"],
+            )
+        } else if total == 0 {
+            ("no quorum: no reachable node knows where the catalogue is".to_owned(), [restart, RECOVER])
+        } else if up < needed {
+            (format!("no quorum: {count}, {needed} needed"), [restart, RECOVER])
+        } else {
+            let wait = "retry in a few seconds: an election may be in progress";
+            let check = "check the network between the nodes, and their logs; for lost disks see docs/disaster-recovery.md";
+            (format!("no leader responds, with {count}"), [wait, check])
+        };
+        Outage { nodes, has_quorum: up >= needed, summary, steps }
+    }
+
+    /// The same as JSON.
+    pub fn as_json(&self) -> Value {
+        let node = |node: &ProbedNode| {
+            json!({
+                "node": node.node.map(|id| id.0),
+                "zone": node.zone,
+                "address": node.address,
+                "catalogue": node.holds_catalogue,
+                "reachable": node.error.is_none(),
+                "error": node.error,
+            })
+        };
+        let nodes: Value = self.nodes.iter().map(node).collect();
+        json!({ "quorum": self.has_quorum, "summary": self.summary, "steps": self.steps, "nodes": nodes })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recovery_is_advised_only_if_survivors_lack_a_quorum() {
+        // `c` holds the catalogue and `n` does not; upper case is reachable.
+        for (nodes, summary) in [
+            ("Ccc", "no quorum: 1 of 3"),
+            ("CccNNN", "no quorum: 1 of 3"),
+            ("cN", "no quorum: 0 of 1"),
+            ("Nnn", "no quorum: no reachable node"),
+            ("CCcnnn", "no leader"),
+            ("nnn", "no node"),
+        ] {
+            let node = |letter: char| ProbedNode {
+                holds_catalogue: letter.eq_ignore_ascii_case(&'c'),
+                error: letter.is_lowercase().then(String::new),
+                ..ProbedNode::default()
+            };
+            let outage = Outage::new(nodes.chars().map(node).collect());
+            assert!(outage.summary.starts_with(summary), "{outage:?}");
+            assert_eq!(outage.steps.contains(&RECOVER), summary.starts_with("no quorum"), "{nodes}");
+            assert_eq!(outage.has_quorum, summary == "no leader", "{nodes}");
+        }
+    }
+}

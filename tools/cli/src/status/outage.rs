@@ -1,0 +1,34 @@
+//! `evenkeel status` without a quorum: which nodes respond, and what to do.
+
+use crate::cluster::{ClusterArguments, ClusterError};
+use crate::output::{Output, columns, print, print_json};
+use evenkeel_client::ClientConfig;
+use evenkeel_client::health::{ProbedNode, probe};
+use evenkeel_console::outage::Outage;
+use serde_json::json;
+
+/// Contacts each node, and prints the result.
+pub fn report(cluster: &ClusterArguments) -> Result<(), ClusterError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let outage = Outage::new(runtime.block_on(probe(&ClientConfig::from_file(cluster.file())?))?);
+    match cluster.output {
+        Output::Table => Ok(print(&text(&outage))?),
+        Output::Json => Ok(print_json(&json!({ "outage": outage.as_json() }))?),
+    }
+}
+
+fn text(outage: &Outage) -> String {
+    let row = |node: &ProbedNode| {
+        let cells = [
+            node.node.map(|id| id.to_string()).unwrap_or_default(),
+            node.zone.clone(),
+            node.address.clone(),
+            if node.holds_catalogue { "replica" } else { "" }.to_owned(),
+            node.error.as_ref().map_or("responds".to_owned(), |error| format!("unreachable: {error}")),
+        ];
+        cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell })
+    };
+    let rows: Vec<_> = outage.nodes.iter().map(row).collect();
+    let table = columns(["NODE", "ZONE", "ADDRESS", "CATALOGUE", "STATE"], &rows);
+    format!("{table}\n{}\n  {}\n", outage.summary, outage.steps.join("\n  "))
+}
