@@ -436,6 +436,7 @@ mod tests {
             (all, "node.toml", "admin", "listen", json!("0.0.0.0:9101"), true),
             (all, "node.toml", "node", "listen", json!("10.0.0.1"), false),
             (&all[1..2], "node.toml", "archive", "url", json!("file:///mnt/archive"), true),
+            (all, "node.toml", "storage", "memtable_bytes_max", json!(1 << 29), false),
             (all, "router.toml", "http", "region", json!("eu-west-1"), true),
             (all, "router.toml", "cluster", "zone", json!("other"), false),
             (&all[..1], "router.toml", "authentication", "mode", json!("off"), false),
@@ -459,6 +460,7 @@ mod tests {
         assert!(directory.join("db4/token").exists());
         let added = NodeConfig::load(&directory.join("db4/node.toml")).unwrap();
         assert_eq!((added.node.id, added.node.replaces, added.own().shards), (5, None, 4));
+        assert_eq!(read("db4", "node.toml")["storage"]["table_bytes_max"], 1 << 29, "its original name");
         fs::write(directory.join("db1/node.toml"), "[").unwrap();
         assert!(init(&directory, &["db5", "--add"]).unwrap_err().contains("db1/node.toml"));
         assert!(!directory.join("db5").exists());

@@ -4,6 +4,7 @@ use super::cluster::Cluster;
 use super::{InitError, file_error, malformed, write};
 use clap::Args;
 use evenkeel_objects::{Store, StoreError, StoreSection};
+use evenkeel_process::aliases;
 use evenkeel_process::keys::Section;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -152,6 +153,14 @@ fn read_inheritable(path: &Path) -> Result<Map<String, Value>, InitError> {
     let mut config: Map<String, Value> = toml::from_str(&text).map_err(malformed(path))?;
     config.retain(|name, value| {
         let Some(section) = value.as_object_mut() else { return true };
+        // Files are written with the original name of a renamed key.
+        for (path, alias) in aliases::KEYS {
+            if let Some((_, key)) = path.split_once('.').filter(|(known, _)| *known == name.as_str())
+                && let Some(value) = section.remove(*alias)
+            {
+                section.insert(key.to_owned(), value);
+            }
+        }
         let excluded =
             NOT_INHERITED.iter().find(|(known, _)| known == name).map_or(&[][..], |(_, keys)| keys);
         section.retain(|key, value| {
