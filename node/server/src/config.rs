@@ -8,7 +8,7 @@ use crate::keys::KEYS;
 use crate::memory::share_bytes;
 pub use archive::{ArchiveSection, When};
 pub use entries::NodeEntry;
-pub(crate) use entries::{address_of, check_nodes, check_servers};
+pub(crate) use entries::{check_nodes, check_servers};
 use evenkeel_control::NODE_DOWN_AFTER;
 use evenkeel_driver::memory_bytes;
 use evenkeel_model::{ClusterId, MemberId, MemberKind, NodeId, Place, Seat, ShardId};

@@ -6,7 +6,7 @@
 //! known all tables. After a restart, a node is ready only once its replicas have caught up.
 
 use crate::links::Links;
-use crate::service::CoreShard;
+use crate::shard::CoreShard;
 use evenkeel_process::Pulse;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,6 +1,8 @@
 //! Metrics of a core that keeps a map of all partitions. Others show none of them.
 
-use crate::lookups::{self, CoreKeeper};
+use evenkeel_control::metadata::Keeper;
+use evenkeel_driver::GlommioRuntime;
+use evenkeel_node_service::lookups;
 use evenkeel_process::Metric;
 use metrics::{Counter, Gauge, Label};
 
@@ -48,9 +50,9 @@ impl MapReporter {
     }
 
     /// Copies the numbers as they are now. The core `answers` look-ups, or only keeps the map; or it has none any more.
-    pub fn report(&self, keeper: Option<&CoreKeeper>, answers: bool, look_ups: u64) {
+    pub fn report(&self, keeper: Option<&Keeper<GlommioRuntime>>, answers: bool, look_ups: u64) {
         let map = keeper.map(lookups::describe).unwrap_or_default();
-        if let Some(counts) = keeper.map(CoreKeeper::counts) {
+        if let Some(counts) = keeper.map(Keeper::counts) {
             for (handle, count) in self.counters.iter().zip([look_ups, counts.words, counts.mended]) {
                 handle.absolute(count);
             }

@@ -4,11 +4,14 @@
 
 use crate::links::Links;
 use crate::map_metrics;
-use crate::requests::RequestCounts;
-use crate::service::{CoreArchiver, CoreMeters, CoreShard};
+use crate::shard::CoreShard;
 use evenkeel_admission::Room;
+use evenkeel_archive::Archiver;
 use evenkeel_changes::Counts;
 use evenkeel_control::Sample;
+use evenkeel_driver::{GlommioRuntime, UringDisk};
+use evenkeel_node_service::meters::Meters;
+use evenkeel_node_service::requests::RequestCounts;
 use evenkeel_partition::DiskUse;
 use evenkeel_process::Metric;
 use evenkeel_quic::EndpointStatistics;
@@ -25,7 +28,7 @@ pub struct Sources<'a> {
     /// Links to other cores.
     pub links: &'a Links,
     /// What partitions take.
-    pub meters: &'a CoreMeters,
+    pub meters: &'a Meters<GlommioRuntime>,
     /// What has followed partitions.
     pub changes: &'a Counts,
     /// Replicas and background jobs.
@@ -45,7 +48,7 @@ pub struct Sources<'a> {
     /// Bytes that the shard may still store.
     pub room_bytes: u64,
     /// What sends the log to the archive, if one is kept.
-    pub archiver: Option<&'a CoreArchiver>,
+    pub archiver: Option<&'a Archiver<UringDisk, GlommioRuntime>>,
     /// Log that is not there yet.
     pub unsent_bytes: u64,
     /// How old that is.

@@ -1,16 +1,15 @@
 //! Calls from this shard to others, over connections that are made when first needed and made again
 //! when lost. A call is one frame there and one back, matched by request id.
 
-use crate::limits::PEER_CALL_TIMEOUT;
 use crate::names::Names;
 use evenkeel_control::{CallError, DropGuard, Nodes};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_model::{ClusterId, NodeId, Place};
+use evenkeel_node_service::limits::PEER_CALL_TIMEOUT;
+use evenkeel_node_service::transport::{Encoder, accept_welcome, encoder, hello};
 use evenkeel_quic::{CloseCode, Connection, ConnectionId, Endpoint, Lane, node_name};
-use evenkeel_wire::message::{ArchivedWelcome, Hello, Welcome};
-use evenkeel_wire::refusal::Refusal;
-use evenkeel_wire::{Frame, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, decode, encode, frame};
+use evenkeel_wire::Frame;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -68,29 +67,12 @@ impl Peers {
     ///
     /// # Errors
     /// [`CallError::Unknown`] and [`CallError::Unreachable`].
-    pub async fn ask<M: Message>(&self, place: Place, message: &M) -> Result<Frame, CallError> {
+    pub async fn ask(&self, place: Place, request: Encoder<'_>) -> Result<Frame, CallError> {
         let lane = self.lane(place).await?;
-        self.exchange(&lane, message).await.map_err(|reason| {
+        self.exchange(&lane, request).await.map_err(|reason| {
             self.links.borrow_mut().remove(&place);
             CallError::Unreachable { place, reason }
         })
-    }
-
-    /// Sends a request to a shard and waits for an answer of the wanted kind.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn call<M: Message>(
-        &self,
-        place: Place,
-        message: &M,
-        wanted: Kind,
-    ) -> Result<Frame, CallError> {
-        let frame = self.ask(place, message).await?;
-        if frame.header.kind == wanted as u16 {
-            return Ok(frame);
-        }
-        Err(CallError::Refused { place, message: refusal_text(&frame) })
     }
 
     /// Takes an answer that arrived on a connection this shard opened.
@@ -182,28 +164,8 @@ impl Peers {
 
     /// Introduces this shard, and takes note of what the other side says about the cluster.
     async fn greet(&self, lane: &Lane, place: Place) -> Result<(), String> {
-        let hello = Hello {
-            cluster: Some(self.cluster),
-            version_min: PROTOCOL_VERSION_MIN,
-            version_max: PROTOCOL_VERSION,
-            incarnation: self.incarnation,
-        };
-        let frame = self.exchange(lane, &hello).await?;
-        if frame.header.kind == Kind::Refusal as u16 {
-            return Err(refusal_text(&frame));
-        }
-        let welcome: &ArchivedWelcome = decode::<Welcome>(&frame).map_err(|error| error.to_string())?;
-        let found = Place::from(&welcome.place);
-        let version = u16::from(welcome.version);
-        if !frame::versions().contains(&version) {
-            return Err(format!("the peer chose protocol version {version}, which was not offered"));
-        }
-        if found != place {
-            return Err(format!("its address is used by {found}"));
-        }
-        welcome.nodes.iter().for_each(|node| self.nodes.hear_of(node.into()));
-        welcome.catalogue.iter().for_each(|holder| self.nodes.hear_of_holder(holder.into()));
-        Ok(())
+        let frame = self.exchange(lane, &encoder(&hello(self.cluster, self.incarnation))).await?;
+        accept_welcome(&frame, place, &self.nodes)
     }
 
     /// Asks the shards that hold the catalogue, except `own`, where a node is. Their answers are noted when they arrive.
@@ -237,7 +199,7 @@ impl Peers {
     ///
     /// # Errors
     /// Why there is no answer, in words for a person.
-    pub async fn exchange<M: Message>(&self, lane: &Lane, message: &M) -> Result<Frame, String> {
+    pub async fn exchange(&self, lane: &Lane, request: Encoder<'_>) -> Result<Frame, String> {
         let request_id = self.next_request.replace(self.next_request.get() + 1);
         let (sender, receiver) = oneshot::channel();
         self.waiting.borrow_mut().insert(request_id, (lane.id().connection, sender));
@@ -245,8 +207,7 @@ impl Peers {
         let _end = DropGuard(|| {
             self.waiting.borrow_mut().remove(&request_id);
         });
-        let timeout_us = PEER_CALL_TIMEOUT.as_micros() as u64;
-        let sent = lane.send(encode(message, request_id, timeout_us));
+        let sent = lane.send(request(request_id));
         match sent {
             Ok(()) => match self.core.runtime().within(PEER_CALL_TIMEOUT, receiver).await {
                 Some(answer) => answer.map_err(|_| lost(&lane.connection())),
@@ -270,12 +231,4 @@ fn on_this_machine(listen: IpAddr) -> IpAddr {
 fn lost(connection: &Connection) -> String {
     let reason = connection.lost().map(|reason| format!(": {reason}"));
     format!("the connection was lost{}", reason.unwrap_or_default())
-}
-
-/// The text of a frame that is not the expected answer.
-pub fn refusal_text(frame: &Frame) -> String {
-    match decode::<Refusal>(frame) {
-        Ok(refusal) => refusal.message.to_string(),
-        Err(error) => error.to_string(),
-    }
 }

@@ -1,19 +1,16 @@
 //! The node's threads: starts one core for each shard, reports when all listen, and stops them in order.
 
-use crate::archiving::{ArchiveError, ArchiveThread};
+use crate::archive::{ArchiveError, ArchiveThread};
 use crate::config::{ConfigError, NodeConfig};
 use crate::health::Health;
 use crate::identity::{Identity, IdentityError, Owner};
-use crate::live::Live;
 use crate::names::Names;
 use crate::needs::warn_of_shortage;
-use crate::rooms::Rooms;
 use crate::shard::{self, ShardError, ShardPlan};
 use crate::store::{Store, StoreError};
-use crate::traces::Traces;
-use evenkeel_control::metadata::LedGroups;
 use evenkeel_driver::{CoreConfig, CoreError, CoreHandle, Placement, raise_limits, run_core};
 use evenkeel_model::{NodeId, ShardId};
+use evenkeel_node_service::{LiveSettings, NodeState, Settings};
 use evenkeel_process::{Changes, Pulse, Remark, Renewal};
 use evenkeel_quic::BindError;
 use std::path::PathBuf;
@@ -25,6 +22,8 @@ use tokio::sync::watch;
 
 /// The exit status of a node's process if the cluster has removed the node for good. Starting it again is useless.
 pub const REMOVED_STATUS: u8 = 3;
+/// Default size at which a partition is split.
+const PARTITION_BYTES_MAX: u64 = 10 << 30;
 /// How often a start checks whether it has been given up.
 const START_LOOK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -131,7 +130,7 @@ pub struct NodeHandle {
     node: u32,
     /// What is in force.
     config: NodeConfig,
-    live: Arc<Live>,
+    live: Arc<LiveSettings>,
     health: Arc<Health>,
     stop: watch::Sender<bool>,
     /// Told by the first core that ends whether the cluster does not take the node in.
@@ -159,18 +158,16 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
     }
     let archive =
         config.archive.as_ref().map(|section| ArchiveThread::start(&config, section)).transpose()?;
-    let (live, names) = (Arc::new(Live::new(&config)), Arc::<Names>::default());
+    let (node, names) =
+        (NodeState::new(random(), config.own().shards, &settings(&config)), Arc::<Names>::default());
     let config = Arc::new(config);
-    let incarnation = random();
     let (stop, stopped) = watch::channel(false);
     let (end, ended) = tokio::sync::mpsc::channel(1);
-    let (health, traces) = (Arc::new(Health::new(config.own().shards)), Arc::<Traces>::default());
-    let rooms = Arc::new(Rooms::new(config.own().shards));
-    let led = Arc::new(LedGroups::new(incarnation));
+    let health = Arc::new(Health::new(config.own().shards));
     let mut handle = NodeHandle {
         node: config.node.id,
         config: NodeConfig::clone(&config),
-        live: live.clone(),
+        live: node.settings.clone(),
         health: health.clone(),
         stop,
         ended,
@@ -182,16 +179,12 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
     for shard in (0..config.own().shards).map(ShardId) {
         let plan = ShardPlan {
             config: config.clone(),
-            live: live.clone(),
+            node: node.clone(),
             identity: identity.clone(),
             names: names.clone(),
             shard,
-            incarnation,
             store,
             health: health.clone(),
-            rooms: rooms.clone(),
-            traces: traces.clone(),
-            led: led.clone(),
             archive: handle.archive.as_ref().map(ArchiveThread::archive),
             stop: stopped.clone(),
         };
@@ -292,7 +285,7 @@ impl NodeHandle {
     /// A value that cannot be compared.
     pub fn reload(&mut self, new: &NodeConfig) -> Result<Changes, ConfigError> {
         let changes = self.config.take_over(new);
-        self.live.set(&self.config);
+        self.live.set(&settings(&self.config));
         changes
     }
 
@@ -320,6 +313,25 @@ impl NodeHandle {
         }
         self.archive.into_iter().for_each(ArchiveThread::end);
         first
+    }
+}
+
+/// The reloadable part of a configuration.
+fn settings(config: &NodeConfig) -> Settings {
+    Settings {
+        replace_after_seconds: config.cluster.replace_after_seconds,
+        scrub_bytes_per_second: config.storage.scrub_bytes_per_second,
+        ttl_delay_seconds: config.storage.ttl_delay_seconds,
+        ttl_deletes_per_second: config.storage.ttl_deletes_per_second,
+        index_fill_bytes_per_second: config.storage.index_fill_bytes_per_second,
+        partition_bytes_max: config.storage.partition_bytes_max.unwrap_or(PARTITION_BYTES_MAX),
+        reference_bytes_per_second: config
+            .archive
+            .as_ref()
+            .map_or(0, |archive| archive.reference_bytes_per_second),
+        throttle: config.admission.throttle,
+        partition_units: config.admission.partition_units,
+        metadata: config.cluster.metadata.clone(),
     }
 }
 

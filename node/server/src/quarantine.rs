@@ -1,11 +1,11 @@
 //! Quarantines the replicas of a shard that have [panicked](crate::panics) repeatedly, and reports them until they are gone.
 
 use crate::panics::{self, Panics};
-use crate::service::Service;
-use evenkeel_control::Members;
+use crate::shard::CoreService;
 use evenkeel_driver::{GlommioRuntime, UringDisk};
 use evenkeel_host::Runtime;
 use evenkeel_model::PartitionId;
+use evenkeel_node_service::quarantine_message;
 use evenkeel_storage::{Engine, Recovery};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,14 +18,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Quarantine {
     directory: PathBuf,
     replicas: BTreeMap<PartitionId, Panics>,
-}
-
-/// The error message for requests to a quarantined replica.
-pub fn rejection(id: PartitionId) -> String {
-    format!(
-        "the replica of partition {id} is quarantined because it crashed its node repeatedly; delete its table, or fix \
-         the cause and run `evenkeel partition release {id}` on the node"
-    )
 }
 
 impl Quarantine {
@@ -58,7 +50,7 @@ impl Quarantine {
     }
 
     /// Reports the quarantined replicas now. The future withdraws each report when its replica is gone, and never resolves.
-    pub fn watch(mut self, service: &Service) -> impl Future<Output = ()> {
+    pub fn watch(mut self, service: &CoreService) -> impl Future<Output = ()> {
         let (shard, node) = (&service.shard, service.identity.place.node.0);
         let mut watched = shard.quarantined();
         for &id in &watched {
@@ -70,7 +62,7 @@ impl Quarantine {
             } else {
                 "it is released, but the WAL had no space for it: restart the node".to_owned()
             };
-            tracing::error!(node, %reason, "{}", rejection(id));
+            tracing::error!(node, %reason, "{}", quarantine_message(id));
             shard.health().set_quarantined(id, Some(&reason));
             if panics.rebuild {
                 shard.allow_rebuild(id);
@@ -95,7 +87,7 @@ impl Quarantine {
 }
 
 /// Drops a replica whose partition no longer exists. Deleting a table does not reach replicas that were replaced.
-async fn drop_if_orphaned(service: &Service, id: PartitionId) {
+async fn drop_if_orphaned(service: &CoreService, id: PartitionId) {
     let lineage = service.shard.lineage(id);
     let Some(replica) = service.shard.broken_copy(id).filter(|_| !lineage.is_empty()) else { return };
     for related in lineage {

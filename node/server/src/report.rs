@@ -2,17 +2,18 @@
 //!
 //! The request path adds to plain cells; nothing here runs on it. What there is to report stands in `metric_table.rs`.
 
+use crate::links::Links;
 use crate::map_metrics::MapReporter;
-use crate::meters::{OTHER_TABLES, Throttled};
 use crate::metric_table::{
     CLUSTER_COPIES_MISSING, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC, CLUSTER_PARTITIONS, COUNTERS, GAUGES,
     JOBS_FAILING, NATIVE_READS, NATIVE_WRITES, QUARANTINED, REFUSALS, REQUESTS, Sources, THROTTLED,
 };
-use crate::requests::COUNTED;
-use crate::service::{CoreShard, Service};
+use crate::shard::{CoreService, CoreShard};
 use evenkeel_control::Overview;
 use evenkeel_host::Runtime;
 use evenkeel_model::{NodeLife, PartitionId, ShardId, TableId};
+use evenkeel_node_service::meters::{OTHER_TABLES, Throttled};
+use evenkeel_node_service::requests::COUNTED;
 use evenkeel_partition::{Difference, Job};
 use evenkeel_quic::EndpointStatistics;
 use metrics::{Counter, Gauge, Label};
@@ -73,8 +74,14 @@ impl Reporter {
     }
 
     /// Copies the numbers as they are now. `room_bytes` is what the shard may still store.
-    pub fn report(&mut self, service: &Service, endpoint: EndpointStatistics, room_bytes: u64) {
-        let (shard, archive) = (&*service.shard, &service.identity.archive);
+    pub fn report(
+        &mut self,
+        service: &CoreService,
+        links: &Links,
+        endpoint: EndpointStatistics,
+        room_bytes: u64,
+    ) {
+        let (shard, archive) = (&*service.shard, &service.archive);
         let (archiver, archived) = (archive.archiver().ok(), archive.state());
         // Before its first look the archiver does not know.
         let sent_ms = Some(archived.sent_ms).filter(|sent_ms| *sent_ms > 0);
@@ -86,7 +93,7 @@ impl Reporter {
         let sources = Sources {
             shard,
             requests: &service.counts,
-            links: &service.links,
+            links,
             meters: &service.meters,
             changes: &service.changes,
             health: &health,
@@ -127,7 +134,7 @@ impl Reporter {
             let gauges = self.cluster.get_or_insert_with(|| ClusterGauges::new(&self.own));
             gauges.set(&control.overview().unwrap_or_default());
         }
-        let keeper = service.keeper.borrow().clone();
+        let keeper = service.keeper();
         if keeper.is_some() || self.map.is_some() {
             let map = self.map.get_or_insert_with(|| MapReporter::new(&self.own));
             map.report(keeper.as_deref(), service.answers_look_ups(), service.counts.look_ups.get());

@@ -1,18 +1,24 @@
-//! What a core does again and again beside its work: it looks at its meters, and says that it has no time to spare, what
-//! its native clients use, which of its partitions should be split, and which it leads. It also sees to those of them that
-//! have indexes, items that expire, or transactions left, and beside the leader of the catalogue it tidies the archive.
+//! A shard's background work: registration, heartbeats, repair, metering, split requests, the index, TTL and
+//! transaction workers, and archive maintenance.
 
-use crate::archiving::maintain;
+use crate::archive::maintain;
+use crate::heartbeat::report;
+use crate::registration::register;
+use crate::rejoin::rejoin;
+use crate::rpc::WorkerClient;
 use crate::service::Service;
-use crate::way::CoreWay;
-use crate::wishes::{look_at_sizes, tell_wishes};
+use crate::split_requests::{check_sizes, request_splits};
 use evenkeel_admission::Room;
 use evenkeel_changes::Pace;
-use evenkeel_host::Runtime;
+use evenkeel_control::joining::Rejected;
+use evenkeel_control::{see_to_strangers, stand_in_for_failed};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_partition::Stopped;
 use evenkeel_wire::message::Shares;
 use evenkeel_wire::{Kind, decode};
+use std::cell::Cell;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
@@ -24,67 +30,106 @@ const SAID_EVERY: Duration = Duration::from_millis(500);
 /// How often meters are looked at.
 const METERS_EVERY: Duration = Duration::from_secs(1);
 
-/// Does all of this for as long as it is polled.
-pub async fn tend(service: &Rc<Service>) {
-    let mut all: [Pin<Box<dyn Future<Output = ()> + '_>>; 8] = [
-        Box::pin(look_at_meters(service)),
-        Box::pin(tell_of_room(service)),
-        Box::pin(tell_of_led(service)),
-        Box::pin(follow_shares(service)),
-        Box::pin(look_at_sizes(service)),
-        Box::pin(tell_wishes(service)),
-        Box::pin(see_to_changes(service)),
-        Box::pin(maintain(service)),
-    ];
-    poll_fn(|context| {
-        for each in &mut all {
-            // It never ends.
-            let _ = each.as_mut().poll(context);
+/// Interval between rounds of [`Service::run`].
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a service cannot continue.
+#[derive(Debug)]
+pub enum Halt {
+    /// The cluster rejects the node.
+    Rejected(Rejected),
+    /// The shard has failed.
+    Stopped(Stopped),
+}
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    /// Does the background work until the future is dropped or the shard cannot continue.
+    ///
+    /// `free_bytes` returns how much the shard may still store. `on_round` is called every second, and when the node
+    /// has joined the cluster, with whether it has.
+    pub async fn run(self: &Rc<Self>, free_bytes: impl Fn() -> u64, mut on_round: impl FnMut(bool)) -> Halt {
+        let (mut registration, mut is_registered, is_heard) = (pin!(register(self)), false, Cell::new(false));
+        let mut jobs: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> = vec![
+            Box::pin(rejoin(self)),
+            Box::pin(report(self, free_bytes, &is_heard)),
+            Box::pin(stand_in_for_failed(&self.succession)),
+            Box::pin(see_to_strangers(&self.succession)),
+            Box::pin(tick_meters(self)),
+            Box::pin(announce_overload(self)),
+            Box::pin(publish_leaders(self)),
+            Box::pin(refresh_quotas(self)),
+            Box::pin(check_sizes(self)),
+            Box::pin(request_splits(self)),
+            Box::pin(run_workers(self)),
+            Box::pin(maintain(self)),
+        ];
+        loop {
+            self.start_keeper();
+            self.archive.start(&self.shard, self.identity.place);
+            on_round(is_registered && is_heard.get());
+            if let Some(failure) = self.shard.failure() {
+                return Halt::Stopped(failure);
+            }
+            let mut pause = pin!(self.runtime.until_round(ROUND_INTERVAL));
+            let round = poll_fn(|context| {
+                if !is_registered && let Poll::Ready(result) = registration.as_mut().poll(context) {
+                    is_registered = true;
+                    return Poll::Ready(result);
+                }
+                let was_heard = is_heard.get();
+                jobs.retain_mut(|job| job.as_mut().poll(context).is_pending());
+                if is_heard.get() != was_heard {
+                    return Poll::Ready(Ok(()));
+                }
+                pause.as_mut().poll(context).map(Ok)
+            });
+            if let Err(rejected) = round.await {
+                return Halt::Rejected(rejected);
+            }
         }
-        Poll::Pending
-    })
-    .await
+    }
 }
 
 /// Has what follows partitions go on, at the pace that the configuration allows.
-async fn see_to_changes(service: &Rc<Service>) {
-    let [fill, deletes, delay] = [(); 3].map(|()| Arc::clone(&service.identity.live));
+async fn run_workers<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
+    let [fill, deletes, delay] = [(); 3].map(|()| Arc::clone(&service.node.settings));
     let pace = Pace {
         refill_bytes_per_second: Box::new(move || fill.index_fill_bytes_per_second()),
         expired_per_second: Box::new(move || deletes.ttl_deletes_per_second()),
         expiry_delay: Box::new(move || delay.ttl_delay()),
     };
-    let (way, counts) = (Rc::new(CoreWay::new(service)), Rc::clone(&service.changes));
-    evenkeel_changes::tend(Rc::clone(&service.shard), way, service.runtime, Rc::new(pace), counts).await;
+    let (way, counts) = (Rc::new(WorkerClient(Rc::downgrade(service))), Rc::clone(&service.changes));
+    evenkeel_changes::tend(Rc::clone(&service.shard), way, service.runtime.clone(), Rc::new(pace), counts)
+        .await;
 }
 
-async fn look_at_meters(service: &Service) {
+async fn tick_meters<D: Disk, R: Runtime>(service: &Service<D, R>) {
     loop {
-        service.meters.tick(&service.shard, service.links.busy()).await;
+        service.meters.tick(&service.shard, service.transport.overloaded_peers()).await;
         service.runtime.until_round(METERS_EVERY).await;
     }
 }
 
-async fn tell_of_room(service: &Service) {
+async fn announce_overload<D: Disk, R: Runtime>(service: &Service<D, R>) {
     loop {
         service.runtime.until_round(SAID_EVERY).await;
         if service.meters.watch.room() == Room::None {
-            service.links.say_no_room();
+            service.transport.announce_overload();
         }
     }
 }
 
 /// Has the node know which groups this core leads. Metadata servers ask for them.
-async fn tell_of_led(service: &Service) {
+async fn publish_leaders<D: Disk, R: Runtime>(service: &Service<D, R>) {
     let news = service.shard.led_news();
     loop {
-        service.led.note(&service.shard, &news, service.identity.place.shard);
+        service.node.led.note(&service.shard, &news, service.identity.place.shard);
         service.runtime.until_round(SAID_EVERY).await;
     }
 }
 
 /// Asks for shares of the tables that native clients use, like a router. Without an answer the last ones go on.
-async fn follow_shares(service: &Rc<Service>) {
+async fn refresh_quotas<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
     let (natives, mut leader) = (&service.meters.natives, None);
     loop {
         service.runtime.until_round(SAID_EVERY).await;

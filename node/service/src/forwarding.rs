@@ -1,8 +1,9 @@
-//! Who answers for the keys of a partition that was split.
+//! Split forwarding: the child partitions that serve a range of their parent.
 //!
 //! Clients go on naming the partition that their map of the catalogue has, until they have read a newer one. Meanwhile
 //! its halves answer, on every core that has them.
 
+use crate::mistakes::ABSENT_CHILD_SKIPPED;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId};
 use evenkeel_partition::{Partition, Shard};
@@ -12,6 +13,7 @@ use std::rc::Rc;
 /// was split, of the halves that the range touches. Nothing if a part of the range may be elsewhere.
 pub fn owners<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
+    runtime: &R,
     id: PartitionId,
     generation: Generation,
     lower: &[u8],
@@ -30,7 +32,7 @@ pub fn owners<D: Disk, R: Runtime>(
         end.is_none_or(|end| lower < end) && upper.is_none_or(|upper| heir.row().lower.as_slice() < upper)
     };
     // With one half alone, nobody here knows where the other one begins or ends.
-    let is_all_here = heirs.len() == 2 || heirs.iter().any(is_inside);
+    let is_all_here = heirs.len() == 2 || heirs.iter().any(is_inside) || runtime.errs(ABSENT_CHILD_SKIPPED);
     heirs.retain(touches);
     (is_all_here && !heirs.is_empty()).then_some(heirs)
 }
@@ -48,7 +50,7 @@ mod tests {
         let at = |key: u8| shard.owner(WHOLE, GENERATION, &[key]).map(|owner| owner.row().id.0);
         let over = |lower: u8, upper: Option<u8>| {
             let upper = upper.as_ref().map(std::slice::from_ref);
-            let owners = owners(&shard, WHOLE, GENERATION, &[lower], upper)?;
+            let owners = owners(&shard, &runtime, WHOLE, GENERATION, &[lower], upper)?;
             Some(owners.iter().map(|owner| owner.row().id.0).collect::<Vec<_>>())
         };
         assert_eq!((at(14), at(15), over(0, None)), (Some(7), Some(7), Some(vec![7])));

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 /// The cores of a node.
 #[derive(Debug)]
-pub struct Rooms(Box<[AtomicU8]>);
+pub struct NodeHeadroom(Box<[AtomicU8]>);
 
-impl Rooms {
+impl NodeHeadroom {
     /// All of them have plenty.
-    pub fn new(cores: u16) -> Rooms {
-        Rooms((0..cores).map(|_| AtomicU8::new(Room::Plenty as u8)).collect())
+    pub fn new(cores: u16) -> NodeHeadroom {
+        NodeHeadroom((0..cores).map(|_| AtomicU8::new(Room::Plenty as u8)).collect())
     }
 
     /// Takes note of what a core has.
@@ -45,7 +45,7 @@ mod tests {
             (&[Plenty, Plenty, Plenty, Plenty], Plenty),
         ];
         for (cores, expected) in cases {
-            let rooms = Rooms::new(cores.len() as u16);
+            let rooms = NodeHeadroom::new(cores.len() as u16);
             cores.iter().enumerate().for_each(|(core, room)| rooms.set(core, *room));
             assert_eq!(rooms.of_node(), expected, "{cores:?}");
         }

@@ -19,11 +19,6 @@ pub const PEER_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 pub const TABLE_PATIENCE_MAX: Duration = Duration::from_secs(3);
 /// Most look-ups in one message.
 pub const LOOK_UPS_MAX: usize = 256;
-/// How long answers to look-ups are kept back if nobody waits for them, so that several leave in one datagram. At a thousand
-/// look-ups a second, an acknowledgement is due after that time anyway.
-pub const UNAWAITED_HELD: Duration = Duration::from_millis(5);
-/// Most of them that a core keeps back.
-pub const UNAWAITED_HELD_MAX: usize = 256;
 /// How long a look-up may wait until the map has every table that there is now. Then another server is asked.
 pub const SURE_PATIENCE_MAX: Duration = Duration::from_secs(2);
 /// How long a stopping shard waits for others to take over its leaderships.

@@ -4,21 +4,21 @@
 //! allocated, and nobody is asked for the time. What is due now and then is done once a second, for partitions that take
 //! something. The meter of one that has taken nothing for a minute or two sleeps until the next request.
 
+mod load_monitor;
 mod meter;
-mod natives;
-mod watch;
+mod table_quotas;
 
-pub use natives::{OTHER_TABLES, Share};
+pub use table_quotas::{OTHER_TABLES, Share};
 
-use crate::live::Live;
-use crate::rooms::Rooms;
+use crate::headroom::NodeHeadroom;
+use crate::settings::LiveSettings;
 use evenkeel_admission::{Room, Verdict, Way};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Place, Units};
 use evenkeel_partition::{Partition, Shard};
 use evenkeel_wire::message::{Heat, SplitReason, SplitWish};
+use load_monitor::LoadMonitor;
 use meter::Meter;
-use natives::Natives;
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -26,7 +26,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use watch::Watch;
+use table_quotas::TableQuotas;
 
 /// Most splits that are wished for at once.
 const WISHES_MAX: usize = 16;
@@ -72,11 +72,11 @@ type Metered = (PartitionId, Rc<Meter>);
 /// The meters of one core.
 pub struct Meters<R> {
     runtime: R,
-    live: Arc<Live>,
+    live: Arc<LiveSettings>,
     /// The time, and how much of it there is to spare.
-    pub watch: Rc<Watch<R>>,
+    pub watch: Rc<LoadMonitor<R>>,
     /// What native clients use of tables.
-    pub natives: Natives,
+    pub natives: TableQuotas,
     partitions: RefCell<HashMap<PartitionId, Rc<Meter>>>,
     /// Those that take something.
     awake: RefCell<Vec<PartitionId>>,
@@ -105,12 +105,14 @@ pub struct Charge {
 
 impl Charge {
     /// The request has cost so many units, for this key.
+    #[inline]
     pub fn pay(mut self, key: &[u8], units: Units) {
         self.meter.pay(self.way, std::mem::take(&mut self.taken), units, key);
     }
 }
 
 impl Drop for Charge {
+    #[inline]
     fn drop(&mut self) {
         self.meter.give_back(self.way, self.taken);
     }
@@ -118,12 +120,12 @@ impl Drop for Charge {
 
 impl<R: Runtime> Meters<R> {
     /// No partition has taken anything yet.
-    pub fn new(runtime: R, live: Arc<Live>, rooms: Arc<Rooms>, core: usize) -> Meters<R> {
+    pub fn new(runtime: R, live: Arc<LiveSettings>, rooms: Arc<NodeHeadroom>, core: usize) -> Meters<R> {
         let (partitions, awake, asleep, turn, noted, busy, refused, large) = Default::default();
         let cap = Cell::new(Units::whole(live.partition_units().into()));
         let throttles = Cell::new(live.throttles());
-        let natives = Natives::new(runtime.random());
-        let watch = Watch::new(runtime.clone(), rooms, core);
+        let natives = TableQuotas::new(runtime.random());
+        let watch = LoadMonitor::new(runtime.clone(), rooms, core);
         Meters {
             runtime,
             live,
@@ -358,7 +360,7 @@ mod tests {
     const UNIT: Units = Units::ONE;
 
     fn meters(runtime: &TestRuntime, throttle: bool) -> Meters<TestRuntime> {
-        Meters::new(runtime.clone(), live(throttle, 100), Arc::new(Rooms::new(1)), 0)
+        Meters::new(runtime.clone(), live(throttle, 100), Arc::new(NodeHeadroom::new(1)), 0)
     }
 
     /// Asks for single writes until one is refused; yields how many there were, and why it was refused.

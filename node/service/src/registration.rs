@@ -3,46 +3,46 @@
 //! Shard 0 of a node asks the holders of partition 0, until one of them leads and has taken note. A node whose disk is
 //! not the one on record is told so, and must not run.
 
+use crate::rpc::leader;
 use crate::service::Service;
-use crate::shard::{ShardError, ShardPlan};
+use crate::transport::host_port;
 use evenkeel_control::joining::{self, Registration, Rejected};
-use evenkeel_model::{NodeId, Place, ShardId};
-use evenkeel_process::config::in_url;
-use evenkeel_wire::message::{ArchivedRedirect, Redirect, RegisterNode};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{Place, ShardId};
+use evenkeel_wire::message::{Redirect, RegisterNode};
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode, encode, frame};
 
 /// Registers the node, if this is its first shard; returns when that is done.
 ///
 /// # Errors
 /// If the cluster refuses the node.
-pub async fn register(plan: &ShardPlan, service: &Service) -> Result<(), ShardError> {
-    if plan.shard != ShardId(0) {
+pub async fn register<D: Disk, R: Runtime>(service: &Service<D, R>) -> Result<(), Rejected> {
+    if service.identity.place.shard != ShardId(0) {
         return Ok(());
     }
     let node = service.identity.nodes.get(service.identity.place.node);
     let message = RegisterNode {
         node: node.expect("a checked configuration lists the node itself"),
-        store: plan.store.id,
-        replaces: plan.config.node.replaces.map(NodeId),
+        store: service.identity.store,
+        replaces: service.identity.replaces,
     };
     let (own, message) = (service.identity.place, &message);
     let ask = |place: Place| async move {
         match place == own {
             true => register_here(service, message).await,
-            false => service.peers.ask(place, message).await.map_or(Registration::Silent, read),
+            false => service.transport.ask(place, message).await.map_or(Registration::Silent, read),
         }
     };
     let waits = |silent: &[Place]| {
         tracing::warn!("node {} is waiting for the cluster: {}", own.node, awaited(service, silent));
     };
-    let registered = joining::register(&service.runtime, own, || service.catalogue(), ask, waits).await;
-    registered.map_err(ShardError::Refused)
+    joining::register(&service.runtime, own, || service.catalogue(), ask, waits).await
 }
 
 /// Whom the node is waiting for, in words for a person.
-fn awaited(service: &Service, silent: &[Place]) -> String {
+fn awaited<D: Disk, R: Runtime>(service: &Service<D, R>, silent: &[Place]) -> String {
     let name = |place: &Place| match service.identity.nodes.address(*place) {
-        Some((host, port)) => format!("node {} ({}:{port})", place.node, in_url(&host)),
+        Some((host, port)) => format!("node {} ({})", place.node, host_port(&host, port)),
         None => format!("node {}", place.node),
     };
     match silent {
@@ -53,7 +53,7 @@ fn awaited(service: &Service, silent: &[Place]) -> String {
         [] => "the catalogue nodes have not elected a leader yet".to_owned(),
         _ => {
             let names = silent.iter().map(name).collect::<Vec<_>>().join(" and ");
-            let reason = silent.iter().find_map(|place| service.peers.failure(*place));
+            let reason = silent.iter().find_map(|place| service.transport.failure(*place));
             format!(
                 "no response from {names}{}",
                 reason.map_or_else(String::new, |reason| format!("; {reason}"))
@@ -63,7 +63,7 @@ fn awaited(service: &Service, silent: &[Place]) -> String {
 }
 
 /// Asks the control plane beside this shard.
-async fn register_here(service: &Service, message: &RegisterNode) -> Registration {
+async fn register_here<D: Disk, R: Runtime>(service: &Service<D, R>, message: &RegisterNode) -> Registration {
     let control = service.control.borrow().clone();
     let Some(control) = control else { return Registration::Elsewhere(None) };
     let frame = frame::open(encode(message, 0, 0)).expect("sealed in the same expression");
@@ -93,11 +93,4 @@ fn refused(code: u16, reason: String) -> Registration {
         }
         _ => Registration::Elsewhere(None),
     }
-}
-
-/// Where the member lives that is said to lead.
-pub fn leader(redirect: &ArchivedRedirect) -> Option<Place> {
-    let leader = redirect.leader.as_ref().map(|&leader| u32::from(leader))?;
-    let seat = redirect.members.seats.iter().find(|seat| u32::from(seat.member.0) == leader)?;
-    Some((&seat.place).into())
 }

@@ -2,17 +2,18 @@
 
 use crate::service::Service;
 use evenkeel_control::joining::replace_lost;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::Rejoin;
 
 /// Resolves when every member that belongs on this shard is whole, except for partitions with no other copy.
-pub async fn rejoin(service: &Service) {
+pub async fn rejoin<D: Disk, R: Runtime>(service: &Service<D, R>) {
     replace_lost(&service.runtime, &service.shard, || is_seen_to(service)).await;
 }
 
 /// Whether the leader of the catalogue says that all members here are whole.
-async fn is_seen_to(service: &Service) -> bool {
-    let (own, incarnation) = (service.identity.place, service.identity.incarnation);
+async fn is_seen_to<D: Disk, R: Runtime>(service: &Service<D, R>) -> bool {
+    let (own, incarnation) = (service.identity.place, service.node.incarnation);
     let message = Rejoin { place: own, incarnation };
     for holder in service.catalogue() {
         let is_done = if holder == own {
@@ -22,7 +23,7 @@ async fn is_seen_to(service: &Service) -> bool {
                 None => false,
             }
         } else {
-            let answer = service.peers.ask(holder, &message).await;
+            let answer = service.transport.ask(holder, &message).await;
             answer.is_ok_and(|frame| frame.header.kind == Kind::Done as u16)
         };
         if is_done {

@@ -103,16 +103,19 @@ impl Default for RequestCounts {
     }
 }
 
+#[inline]
 fn add(cell: &Cell<u64>) {
     cell.set(cell.get() + 1);
 }
 
+#[inline]
 fn index(kind: Kind) -> Option<usize> {
     COUNTED.iter().position(|counted| *counted == kind)
 }
 
 impl RequestCounts {
     /// A request begins.
+    #[inline]
     pub fn begin(&self, kind: Option<Kind>) {
         add(&self.under_way);
         match kind.and_then(index) {
@@ -122,6 +125,7 @@ impl RequestCounts {
     }
 
     /// A request ends.
+    #[inline]
     pub fn end(&self) {
         self.under_way.set(self.under_way.get() - 1);
     }
@@ -144,6 +148,7 @@ impl RequestCounts {
     }
 
     /// A request for items of this partition has arrived, whether it is here or not.
+    #[inline]
     pub fn items_wanted(&self, partition: PartitionId) {
         if partition != PartitionId::CATALOGUE {
             add(&self.items);
@@ -176,20 +181,5 @@ impl RequestCounts {
     /// Connections open now.
     pub fn connections(&self) -> u64 {
         self.connections.get()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::links::Links;
-
-    #[test]
-    fn every_kind_of_request_is_counted_apart() {
-        let kinds = (0..0x8000).filter_map(Kind::from_number);
-        // Nobody answers these.
-        let is_request = |kind: &Kind| *kind != Kind::Ping && !Links::takes(*kind as u16);
-        let missing: Vec<Kind> = kinds.filter(is_request).filter(|kind| !COUNTED.contains(kind)).collect();
-        assert!(missing.is_empty(), "{missing:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! Answers to requests that were not carried out: a refusal, or the way to another member.
 
-use crate::links;
+use crate::membership::encode_members;
 use bytes::Bytes;
 use evenkeel_control::ControlError;
 use evenkeel_expression::ProgramError;
@@ -11,7 +11,7 @@ use evenkeel_wire::message::{ConditionFailed, LookedUp, Redirect, Written};
 use evenkeel_wire::{DecodeError, FrameHeader, Message, Refusal, RefusalCode, encode};
 
 /// Why a request was not carried out.
-pub enum Unanswered {
+pub enum Rejection {
     /// It is refused.
     Refusal(Refusal),
     /// Another member can do it.
@@ -20,32 +20,32 @@ pub enum Unanswered {
     Owner(Box<LookedUp<'static>>),
 }
 
-impl From<Refusal> for Unanswered {
-    fn from(refusal: Refusal) -> Unanswered {
-        Unanswered::Refusal(refusal)
+impl From<Refusal> for Rejection {
+    fn from(refusal: Refusal) -> Rejection {
+        Rejection::Refusal(refusal)
     }
 }
 
-impl Unanswered {
+impl Rejection {
     /// A refusal of this code.
-    pub fn new(code: RefusalCode, message: impl Into<String>) -> Unanswered {
-        Unanswered::Refusal(Refusal::new(code, message))
+    pub fn new(code: RefusalCode, message: impl Into<String>) -> Rejection {
+        Rejection::Refusal(Refusal::new(code, message))
     }
 
     /// Whether nothing was done because the answer is to be had elsewhere.
     pub fn is_elsewhere(&self) -> bool {
         match self {
-            Unanswered::Refusal(refusal) => refusal.code == RefusalCode::WrongPartition as u16,
-            Unanswered::Elsewhere(_) | Unanswered::Owner(_) => true,
+            Rejection::Refusal(refusal) => refusal.code == RefusalCode::WrongPartition as u16,
+            Rejection::Elsewhere(_) | Rejection::Owner(_) => true,
         }
     }
 
     /// The frame that says so.
     pub fn reply(&self, header: &FrameHeader) -> Bytes {
         match self {
-            Unanswered::Refusal(refusal) => reply(header, refusal),
-            Unanswered::Elsewhere(redirect) => reply(header, &redirect_of(redirect)),
-            Unanswered::Owner(owner) => reply(header, &**owner),
+            Rejection::Refusal(refusal) => reply(header, refusal),
+            Rejection::Elsewhere(redirect) => reply(header, &redirect_of(redirect)),
+            Rejection::Owner(owner) => reply(header, &**owner),
         }
     }
 }
@@ -57,7 +57,7 @@ pub fn reply<M: Message>(header: &FrameHeader, message: &M) -> Bytes {
 
 /// A redirect as it stands on the wire.
 pub fn redirect_of(redirect: &evenkeel_partition::Redirect) -> Redirect {
-    Redirect { leader: redirect.leader.map(|leader| leader.0), members: links::membership(&redirect.members) }
+    Redirect { leader: redirect.leader.map(|leader| leader.0), members: encode_members(&redirect.members) }
 }
 
 /// The answer to a write. If it `tells_sizes`, those that are at hand stand where items would if they had been asked for.
@@ -87,13 +87,13 @@ pub fn write_reply(header: &FrameHeader, outcome: &Outcome, terms: &Terms<'_>, t
 }
 
 /// The sender's program is malformed.
-pub fn bad_program(error: ProgramError) -> Unanswered {
-    Unanswered::new(RefusalCode::Invalid, error.to_string())
+pub fn bad_program(error: ProgramError) -> Rejection {
+    Rejection::new(RefusalCode::Invalid, error.to_string())
 }
 
 /// The sender's message is malformed.
-pub fn malformed(error: DecodeError) -> Unanswered {
-    Unanswered::new(RefusalCode::Invalid, error.to_string())
+pub fn malformed(error: DecodeError) -> Rejection {
+    Rejection::new(RefusalCode::Invalid, error.to_string())
 }
 
 /// A refusal of the engine, which says when to try again.
@@ -116,10 +116,10 @@ fn refused_code(refused: &Refused) -> RefusalCode {
     }
 }
 
-impl From<ReadError> for Unanswered {
-    fn from(error: ReadError) -> Unanswered {
+impl From<ReadError> for Rejection {
+    fn from(error: ReadError) -> Rejection {
         let code = match error {
-            ReadError::NotLeader(redirect) => return Unanswered::Elsewhere(redirect),
+            ReadError::NotLeader(redirect) => return Rejection::Elsewhere(redirect),
             ReadError::NotOwned(_) | ReadError::Engine(evenkeel_storage::ReadError::Unknown { .. }) => {
                 RefusalCode::WrongPartition
             }
@@ -129,14 +129,14 @@ impl From<ReadError> for Unanswered {
             ReadError::NotCaughtUp => RefusalCode::Overloaded,
             ReadError::TooMuch(_) => RefusalCode::Invalid,
         };
-        Unanswered::new(code, error.to_string())
+        Rejection::new(code, error.to_string())
     }
 }
 
-impl From<WriteError> for Unanswered {
-    fn from(error: WriteError) -> Unanswered {
+impl From<WriteError> for Rejection {
+    fn from(error: WriteError) -> Rejection {
         let code = match &error {
-            WriteError::NotLeader(redirect) => return Unanswered::Elsewhere(redirect.clone()),
+            WriteError::NotLeader(redirect) => return Rejection::Elsewhere(redirect.clone()),
             WriteError::NotOwned(_) | WriteError::Read(evenkeel_storage::ReadError::Unknown { .. }) => {
                 RefusalCode::WrongPartition
             }
@@ -156,12 +156,12 @@ impl From<WriteError> for Unanswered {
             WriteError::Log(_) => RefusalCode::Failed,
             WriteError::Read(evenkeel_storage::ReadError::Tree(_)) => RefusalCode::Damaged,
         };
-        Unanswered::new(code, error.to_string())
+        Rejection::new(code, error.to_string())
     }
 }
 
-impl From<CreateError> for Unanswered {
-    fn from(error: CreateError) -> Unanswered {
+impl From<CreateError> for Rejection {
+    fn from(error: CreateError) -> Rejection {
         let code = match &error {
             CreateError::Row { .. }
             | CreateError::Generation { .. }
@@ -175,12 +175,12 @@ impl From<CreateError> for Unanswered {
                 RefusalCode::WrongPartition
             }
         };
-        Unanswered::new(code, error.to_string())
+        Rejection::new(code, error.to_string())
     }
 }
 
-impl From<RecoverError> for Unanswered {
-    fn from(error: RecoverError) -> Unanswered {
+impl From<RecoverError> for Rejection {
+    fn from(error: RecoverError) -> Rejection {
         let code = match error {
             RecoverError::Whole(_) => RefusalCode::WrongPartition,
             RecoverError::HasOthers(_) | RecoverError::Quarantined(_) | RecoverError::Unknown(_) => {
@@ -189,12 +189,12 @@ impl From<RecoverError> for Unanswered {
             RecoverError::Row(error) => return error.into(),
             RecoverError::Checkpoint(_) => RefusalCode::Failed,
         };
-        Unanswered::new(code, error.to_string())
+        Rejection::new(code, error.to_string())
     }
 }
 
-impl From<ControlError> for Unanswered {
-    fn from(error: ControlError) -> Unanswered {
+impl From<ControlError> for Rejection {
+    fn from(error: ControlError) -> Rejection {
         let code = match &error {
             ControlError::Invalid(_) => RefusalCode::Invalid,
             ControlError::Exists(_) => RefusalCode::TableExists,
@@ -213,7 +213,7 @@ impl From<ControlError> for Unanswered {
             ControlError::Unsupported(_) => RefusalCode::Unsupported,
             ControlError::UnderWay(_) => RefusalCode::Overloaded,
         };
-        Unanswered::new(code, error.to_string())
+        Rejection::new(code, error.to_string())
     }
 }
 

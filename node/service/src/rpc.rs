@@ -1,31 +1,33 @@
-//! Questions of this shard to the leader of the catalogue, which may be on this very shard.
+//! Requests from this shard to others, or to itself.
 
-use super::{Caller, Service};
-use crate::registration::leader;
-use crate::sources::ask_in_turn;
+mod members;
+mod metadata;
+mod workers;
+
+pub use members::MemberClient;
+pub use metadata::{LocalShard, MapClient};
+pub use workers::WorkerClient;
+
+use crate::service::Service;
+use crate::session::{Principal, Session};
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Place;
-use evenkeel_quic::Role;
-use evenkeel_wire::message::Redirect;
-use evenkeel_wire::{Frame, Kind, Message, PROTOCOL_VERSION, decode, encode, frame};
-use std::cell::Cell;
+use evenkeel_wire::message::{ArchivedRedirect, Redirect};
+use evenkeel_wire::{Frame, Kind, Message, decode, encode, frame};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
-impl Service {
+impl<D: Disk, R: Runtime> Service<D, R> {
     /// Asks a shard, and yields its answer, if there is one.
     pub async fn ask_shard<M: Message>(self: &Rc<Self>, place: Place, message: &M) -> Option<Frame> {
         let own = self.identity.place;
         if place != own {
-            return self.peers.ask(place, message).await.ok();
+            return self.transport.ask(place, message).await.ok();
         }
-        let caller = Caller {
-            roles: [Role::Node].into_iter().collect(),
-            node: Some(own.node),
-            version: Cell::new(PROTOCOL_VERSION),
-            in_flight: Cell::new(1),
-        };
+        let session = Session::established(Principal::node(own.node));
         let frame = frame::open(encode(message, 0, 0)).expect("sealed in the same expression");
-        let answer = self.answer_any(&caller, Some(M::KIND), &frame).await;
-        let answer = answer.unwrap_or_else(|unanswered| unanswered.reply(&frame.header));
+        let answer = self.dispatch(&session, Some(M::KIND), &frame).await;
+        let answer = answer.unwrap_or_else(|rejection| rejection.reply(&frame.header));
         Some(frame::open(answer).expect("sealed here a moment ago"))
     }
 
@@ -48,5 +50,64 @@ impl Service {
         let (place, answer) = ask_in_turn(places, ask).await?;
         *known = Some(place);
         Some(answer)
+    }
+}
+
+/// Where the member lives that is said to lead.
+pub fn leader(redirect: &ArchivedRedirect) -> Option<Place> {
+    let leader = redirect.leader.as_ref().map(|&leader| u32::from(leader))?;
+    let seat = redirect.members.seats.iter().find(|seat| u32::from(seat.member.0) == leader)?;
+    Some((&seat.place).into())
+}
+
+/// Asks one place after the other until one answers; yields which one, and its answer. Whoever is said to lead is asked
+/// next: that is what an error may name.
+pub async fn ask_in_turn<T, Asking: Future<Output = Result<T, Option<Place>>>>(
+    places: impl IntoIterator<Item = Place>,
+    ask: impl Fn(Place) -> Asking,
+) -> Option<(Place, T)> {
+    let (mut next, mut asked) = (VecDeque::from_iter(places), Vec::new());
+    while let Some(place) = next.pop_front() {
+        if asked.contains(&place) {
+            continue;
+        }
+        asked.push(place);
+        match ask(place).await {
+            Ok(answer) => return Some((place, answer)),
+            Err(leader) => leader.into_iter().for_each(|leader| next.push_front(leader)),
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+    use evenkeel_model::{NodeId, ShardId};
+    use std::cell::RefCell;
+
+    #[test]
+    fn whoever_is_said_to_lead_is_asked_next_and_nobody_twice() {
+        let place = |node| Place { node: NodeId(node), shard: ShardId(0) };
+        let (runtime, asked) = (TestRuntime::new(1), RefCell::new(Vec::new()));
+        let ask = |at: Place| {
+            asked.borrow_mut().push(at.node.0);
+            let answer = match at.node.0 {
+                2 => Err(Some(place(7))),
+                7 => Err(Some(place(2))),
+                3 => Ok("an answer"),
+                _ => Err(None),
+            };
+            async move { answer }
+        };
+        let first = |nodes: &[u32]| {
+            let asking = ask_in_turn(nodes.iter().map(|&node| place(node)), ask);
+            runtime.block_on(&MemoryDisk::automatic(), asking)
+        };
+        assert_eq!(first(&[1, 2, 3, 5]), Some((place(3), "an answer")));
+        assert_eq!(asked.take(), [1, 2, 7, 3]);
+        assert_eq!(first(&[5, 1, 5]), None);
+        assert_eq!(asked.take(), [5, 1]);
     }
 }

@@ -1,28 +1,112 @@
-//! How connections begin, and how requests are carried out on them: the same on cores of nodes and in metadata servers.
+//! Sessions: the authenticated peer of a connection, its protocol version and its limit of requests in flight.
 
-use crate::service::{Unanswered, malformed};
-use evenkeel_driver::GlommioRuntime;
+use crate::limits::REQUESTS_IN_FLIGHT_MAX;
+use crate::response::{Rejection, malformed};
 use evenkeel_host::Runtime;
-use evenkeel_model::ClusterId;
+use evenkeel_model::{ClusterId, NodeId};
 use evenkeel_wire::frame::{common_version, versions};
 use evenkeel_wire::message::Hello;
-use evenkeel_wire::{Frame, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RefusalCode, decode};
+use evenkeel_wire::{Frame, Kind, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RefusalCode, decode};
+use std::cell::Cell;
+use std::rc::Rc;
 use std::task::{Context, Waker};
 
-/// Settles on a protocol version with whoever has opened a connection.
-///
-/// # Errors
-/// Why the two cannot work together.
-pub fn settle(own: ClusterId, frame: &Frame) -> Result<u16, Unanswered> {
-    let hello = decode::<Hello>(frame).map_err(malformed)?;
-    let mismatch = |message: String| Unanswered::new(RefusalCode::Mismatch, message);
-    if let Some(asked) =
-        hello.cluster.as_ref().map(|asked| u128::from(asked.0)).filter(|asked| *asked != own.0)
-    {
-        return Err(mismatch(format!("this server belongs to cluster {own}, not to {asked:032x}")));
+/// What a peer's certificate proves. It may have several roles.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Principal {
+    /// It is a storage node.
+    pub is_node: bool,
+    /// It is a router, which enforces table throughput itself.
+    pub is_router: bool,
+    /// It is an application, an operator's tool or a metadata server.
+    pub is_client: bool,
+    /// The node that the certificate names.
+    pub node: Option<NodeId>,
+}
+
+impl Principal {
+    /// A storage node.
+    pub fn node(node: NodeId) -> Principal {
+        Principal { is_node: true, node: Some(node), ..Principal::default() }
     }
-    let (lowest, highest) = (u16::from(hello.version_min), u16::from(hello.version_max));
-    common_version(versions(), lowest..=highest).ok_or_else(|| mismatch(no_common_version(lowest, highest)))
+}
+
+/// A request, as a transport submits it.
+pub struct Request<F> {
+    /// The session of its connection.
+    pub session: Rc<Session>,
+    /// Its frame, with a verified checksum.
+    pub frame: Frame,
+    /// Sends the response. Called with the request's header and the encoded response.
+    pub respond: F,
+}
+
+/// The server's state of one connection.
+pub struct Session {
+    pub(crate) principal: Principal,
+    /// The negotiated protocol version; 0 before the handshake.
+    pub(crate) version: Cell<u16>,
+    in_flight: Cell<u32>,
+}
+
+impl Session {
+    /// A session that must begin with a handshake.
+    pub fn new(principal: Principal) -> Session {
+        Session { principal, version: Cell::new(0), in_flight: Cell::new(0) }
+    }
+
+    /// A session within one program, which needs no handshake.
+    pub fn established(principal: Principal) -> Session {
+        Session { version: Cell::new(PROTOCOL_VERSION), ..Session::new(principal) }
+    }
+
+    /// Whether no router has charged its requests to their table.
+    #[inline]
+    pub(crate) fn is_native(&self) -> bool {
+        self.principal.is_client && !self.principal.is_router
+    }
+
+    #[inline]
+    pub(crate) fn begin(&self) {
+        self.in_flight.set(self.in_flight.get() + 1);
+    }
+
+    #[inline]
+    pub(crate) fn end(&self) {
+        self.in_flight.set(self.in_flight.get() - 1);
+    }
+
+    /// Rejects a request that exceeds the limit or precedes the handshake.
+    #[inline]
+    pub(crate) fn check(&self, kind: Option<Kind>) -> Result<(), Rejection> {
+        if self.in_flight.get() > REQUESTS_IN_FLIGHT_MAX {
+            let message =
+                format!("more than {REQUESTS_IN_FLIGHT_MAX} requests are in flight on this connection");
+            return Err(Rejection::new(RefusalCode::Overloaded, message));
+        }
+        if self.version.get() == 0 && kind != Some(Kind::Hello) {
+            return Err(Rejection::new(
+                RefusalCode::Mismatch,
+                "the first message on a connection must be Hello",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks the peer's `Hello`, and chooses the protocol version.
+    pub(crate) fn negotiate(&self, own: ClusterId, frame: &Frame) -> Result<u16, Rejection> {
+        let hello = decode::<Hello>(frame).map_err(malformed)?;
+        let mismatch = |message: String| Rejection::new(RefusalCode::Mismatch, message);
+        if let Some(asked) =
+            hello.cluster.as_ref().map(|asked| u128::from(asked.0)).filter(|asked| *asked != own.0)
+        {
+            return Err(mismatch(format!("this server belongs to cluster {own}, not to {asked:032x}")));
+        }
+        let (lowest, highest) = (u16::from(hello.version_min), u16::from(hello.version_max));
+        let version =
+            common_version(versions(), lowest..=highest).inspect(|version| self.version.set(*version));
+        version.ok_or_else(|| mismatch(no_common_version(lowest, highest)))
+    }
 }
 
 /// Says that a program which speaks these versions is too old for this one, or too new.
@@ -35,7 +119,7 @@ fn no_common_version(lowest: u16, highest: u16) -> String {
 }
 
 /// Answers a request in this turn. If it has to wait, it goes on in a task of its own.
-pub fn answer_at_once(runtime: GlommioRuntime, answering: impl Future<Output = ()> + 'static) {
+pub fn run_inline(runtime: &impl Runtime, answering: impl Future<Output = ()> + 'static) {
     let mut answering = Box::pin(answering);
     if answering.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
         runtime.spawn(answering);

@@ -1,16 +1,37 @@
 //! Settings that a running node takes from its configuration again, as its shards read them.
 
-use crate::config::NodeConfig;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Default size at which a partition is split.
-const PARTITION_BYTES_MAX: u64 = 10 << 30;
+/// The values of the reloadable configuration keys.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// `cluster.replace_after_seconds`.
+    pub replace_after_seconds: u32,
+    /// `storage.scrub_bytes_per_second`.
+    pub scrub_bytes_per_second: u64,
+    /// `storage.ttl_delay_seconds`.
+    pub ttl_delay_seconds: u32,
+    /// `storage.ttl_deletes_per_second`.
+    pub ttl_deletes_per_second: u32,
+    /// `storage.index_fill_bytes_per_second`.
+    pub index_fill_bytes_per_second: u64,
+    /// `storage.partition_bytes_max`.
+    pub partition_bytes_max: u64,
+    /// `archive.reference_bytes_per_second`.
+    pub reference_bytes_per_second: u64,
+    /// `admission.throttle`.
+    pub throttle: bool,
+    /// `admission.partition_units`.
+    pub partition_units: u32,
+    /// `cluster.metadata`.
+    pub metadata: Vec<String>,
+}
 
 /// The present values.
-#[derive(Debug)]
-pub struct Live {
+#[derive(Debug, Default)]
+pub struct LiveSettings {
     replace_after_seconds: AtomicU32,
     scrub_bytes_per_second: AtomicU64,
     ttl_delay_seconds: AtomicU32,
@@ -23,37 +44,25 @@ pub struct Live {
     metadata: Mutex<Arc<[String]>>,
 }
 
-impl Live {
-    /// The values of a configuration.
-    pub fn new(config: &NodeConfig) -> Live {
-        Live {
-            replace_after_seconds: config.cluster.replace_after_seconds.into(),
-            scrub_bytes_per_second: config.storage.scrub_bytes_per_second.into(),
-            ttl_delay_seconds: config.storage.ttl_delay_seconds.into(),
-            ttl_deletes_per_second: config.storage.ttl_deletes_per_second.into(),
-            index_fill_bytes_per_second: config.storage.index_fill_bytes_per_second.into(),
-            partition_bytes_max: partition_bytes_max(config).into(),
-            reference_bytes_per_second: reference_bytes_per_second(config).into(),
-            throttles: config.admission.throttle.into(),
-            partition_units: config.admission.partition_units.into(),
-            metadata: Mutex::new(config.cluster.metadata.as_slice().into()),
-        }
+impl LiveSettings {
+    pub(crate) fn new(settings: &Settings) -> LiveSettings {
+        let live = LiveSettings::default();
+        live.set(settings);
+        live
     }
 
-    /// Takes the values of another configuration.
-    pub fn set(&self, config: &NodeConfig) {
-        self.replace_after_seconds.store(config.cluster.replace_after_seconds, Ordering::Relaxed);
-        self.scrub_bytes_per_second.store(config.storage.scrub_bytes_per_second, Ordering::Relaxed);
-        self.ttl_delay_seconds.store(config.storage.ttl_delay_seconds, Ordering::Relaxed);
-        self.ttl_deletes_per_second.store(config.storage.ttl_deletes_per_second, Ordering::Relaxed);
-        let fill = config.storage.index_fill_bytes_per_second;
-        self.index_fill_bytes_per_second.store(fill, Ordering::Relaxed);
-        self.partition_bytes_max.store(partition_bytes_max(config), Ordering::Relaxed);
-        self.reference_bytes_per_second.store(reference_bytes_per_second(config), Ordering::Relaxed);
-        self.throttles.store(config.admission.throttle, Ordering::Relaxed);
-        self.partition_units.store(config.admission.partition_units, Ordering::Relaxed);
-        *self.metadata.lock().unwrap_or_else(PoisonError::into_inner) =
-            config.cluster.metadata.as_slice().into();
+    /// Applies new values.
+    pub fn set(&self, settings: &Settings) {
+        self.replace_after_seconds.store(settings.replace_after_seconds, Ordering::Relaxed);
+        self.scrub_bytes_per_second.store(settings.scrub_bytes_per_second, Ordering::Relaxed);
+        self.ttl_delay_seconds.store(settings.ttl_delay_seconds, Ordering::Relaxed);
+        self.ttl_deletes_per_second.store(settings.ttl_deletes_per_second, Ordering::Relaxed);
+        self.index_fill_bytes_per_second.store(settings.index_fill_bytes_per_second, Ordering::Relaxed);
+        self.partition_bytes_max.store(settings.partition_bytes_max, Ordering::Relaxed);
+        self.reference_bytes_per_second.store(settings.reference_bytes_per_second, Ordering::Relaxed);
+        self.throttles.store(settings.throttle, Ordering::Relaxed);
+        self.partition_units.store(settings.partition_units, Ordering::Relaxed);
+        *self.metadata.lock().unwrap_or_else(PoisonError::into_inner) = settings.metadata.as_slice().into();
     }
 
     /// How long a node may be down before its copies are made on others.
@@ -105,12 +114,4 @@ impl Live {
     pub fn metadata(&self) -> Arc<[String]> {
         self.metadata.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
-}
-
-fn reference_bytes_per_second(config: &NodeConfig) -> u64 {
-    config.archive.as_ref().map_or(0, |archive| archive.reference_bytes_per_second)
-}
-
-fn partition_bytes_max(config: &NodeConfig) -> u64 {
-    config.storage.partition_bytes_max.unwrap_or(PARTITION_BYTES_MAX)
 }

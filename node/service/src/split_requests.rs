@@ -1,9 +1,10 @@
 //! Splits that the leaders on this shard wish for: because a partition takes much, which its meter knows, or because it has
 //! become large. The leader of the catalogue decides.
 
-use crate::service::{CorePartition, Service};
-use evenkeel_host::Runtime;
+use crate::service::Service;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
+use evenkeel_partition::Partition;
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::{ShardWishes, SplitReason, SplitWish};
 use std::collections::BTreeSet;
@@ -45,7 +46,7 @@ impl Said {
 }
 
 /// Tells the leader of the catalogue what is wished for, as long as it is polled.
-pub async fn tell_wishes(service: &Rc<Service>) {
+pub async fn request_splits<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
     let (mut leader, mut said) = (None, Said::default());
     loop {
         service.runtime.until_round(SAID_EVERY).await;
@@ -59,9 +60,9 @@ pub async fn tell_wishes(service: &Rc<Service>) {
 }
 
 /// Looks for partitions that have become too large, as long as it is polled.
-pub async fn look_at_sizes(service: &Service) {
+pub async fn check_sizes<D: Disk, R: Runtime>(service: &Service<D, R>) {
     loop {
-        let bytes_max = service.identity.live.partition_bytes_max();
+        let bytes_max = service.node.settings.partition_bytes_max();
         let doubles_in = Duration::from_secs(bytes_max / GROWTH_BYTES_PER_SECOND);
         service.runtime.sleep(doubles_in.clamp(SAID_EVERY, SIZES_EVERY)).await;
         let (mut large, mut turn) = (Vec::new(), None);
@@ -81,7 +82,7 @@ pub async fn look_at_sizes(service: &Service) {
 }
 
 /// The split that a partition needs because of its size, if it does.
-async fn wish_of(partition: &CorePartition, bytes_max: u64) -> Option<SplitWish> {
+async fn wish_of<D: Disk, R: Runtime>(partition: &Partition<D, R>, bytes_max: u64) -> Option<SplitWish> {
     let (id, generation) = (partition.row().id, partition.row().generation);
     if id == PartitionId::CATALOGUE || partition.counts().bytes < bytes_max {
         return None;

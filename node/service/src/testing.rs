@@ -1,16 +1,12 @@
-//! A shard in memory, for tests of what a node does with its partitions, and a count of allocations.
+//! A shard in memory, for tests of what a node does with its partitions.
 
-use crate::config::NodeConfig;
-use crate::live::Live;
-use evenkeel_host::memory::{Counting, MemoryDisk, TestRuntime};
+use crate::settings::{LiveSettings, Settings};
+use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
 use evenkeel_model::{Generation, NodeId, PartitionId, Place, ShardId, TableId, encode_item};
 use evenkeel_partition::{CoreConfig, OUTCOMES_KEPT_NS, Shard};
 use evenkeel_storage::{Engine, EngineConfig};
 use std::sync::Arc;
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
 
 /// A shard in memory.
 pub type TestShard = Shard<MemoryDisk, TestRuntime>;
@@ -22,20 +18,9 @@ pub const GENERATION: Generation = Generation(1);
 /// Its table.
 pub const TABLE: TableId = TableId(3);
 
-/// A file with nothing that may be left out.
-const LEAST: &str = r#"
-    node = { id = 1, data = "data" }
-    tls = { ca = "ca.pem", certificate = "node.pem", key = "node.key" }
-    [cluster]
-    id = "0123456789abcdef0123456789abcdef"
-    nodes = [{ id = 1, zone = "a", host = "db1", port = 7101, shards = 2 }]
-"#;
-
 /// Settings with these limits.
-pub fn live(throttle: bool, partition_units: u32) -> Arc<Live> {
-    let mut config: NodeConfig = toml::from_str(LEAST).unwrap();
-    (config.admission.throttle, config.admission.partition_units) = (throttle, partition_units);
-    Arc::new(Live::new(&config))
+pub fn live(throttle: bool, partition_units: u32) -> Arc<LiveSettings> {
+    Arc::new(LiveSettings::new(&Settings { throttle, partition_units, ..Settings::default() }))
 }
 
 /// A shard with one partition, which owns the keys from 10 to 20.

@@ -2,7 +2,7 @@
 
 use evenkeel_model::NodeId;
 use evenkeel_process::ConfigError;
-use evenkeel_process::config::{fault, in_url, is_host};
+use evenkeel_process::config::{fault, is_host};
 use evenkeel_wire::message::NodeAddress;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
@@ -94,11 +94,6 @@ fn is_address(text: &str) -> bool {
         None => !host.contains(':') && is_host(host),
     };
     is_named && port.parse().is_ok_and(|port: u16| port > 0)
-}
-
-/// How `cluster.metadata` names a node.
-pub fn address_of(node: &NodeAddress) -> String {
-    format!("{}:{}", in_url(&node.host), node.port_base)
 }
 
 #[cfg(test)]

@@ -7,12 +7,12 @@
 use super::{inspection, message as wire};
 use bytes::Bytes;
 use evenkeel_model::limits::ENCODED_KEY_BYTES_MAX;
-use evenkeel_model::{Seat, Slot, Timestamp, item};
-use evenkeel_partition::{Body, CoreMessage, GroupMessage, LogWord, Membership, Piece, SnapshotEnd};
-use evenkeel_paxos::{Configuration, EntryKind, MEMBERS_MAX, Member, MemberId, Message, Support, Vote};
+use evenkeel_model::{Slot, Timestamp, item};
+use evenkeel_node_service::membership::{decode_members, encode_members};
+use evenkeel_partition::{Body, CoreMessage, GroupMessage, LogWord, Piece, SnapshotEnd};
+use evenkeel_paxos::{EntryKind, Message, Support, Vote};
 use evenkeel_storage::limits::FRAME_BYTES_MAX;
 use evenkeel_storage::{Entry, LogEnd, NoteBytes, Operation};
-use evenkeel_wire::message::{ArchivedMembers, Members};
 use evenkeel_wire::{Frame, Kind, decode, encode};
 use rkyv::api::high::HighDeserializer;
 use rkyv::{Archived, Deserialize, rancor};
@@ -57,7 +57,7 @@ pub fn encode_group(message: &GroupMessage) -> Bytes {
                 operations: entries.iter().flat_map(|entry| &entry.operations).map(operation).collect(),
                 entries: entries.iter().map(entry).collect(),
                 end: *end,
-                members: members.as_ref().map(membership),
+                members: members.as_ref().map(encode_members),
             };
             encode(&wire::Group { head, body: wire::GroupBody::Consensus(agreement) }, 0, 0)
         }
@@ -154,15 +154,6 @@ fn head(message: &GroupMessage) -> wire::GroupHead {
     }
 }
 
-/// Members and places as they stand on the wire.
-pub fn membership(membership: &Membership) -> Members {
-    Members {
-        version: membership.configuration.version,
-        id_max: membership.configuration.id_max.0,
-        seats: membership.seats().collect(),
-    }
-}
-
 fn entry(entry: &Entry) -> wire::Entry<'_> {
     wire::Entry {
         slot: entry.slot,
@@ -235,7 +226,11 @@ fn read_group(group: &wire::ArchivedGroup<'_>) -> Result<GroupMessage, CodecErro
 }
 
 fn read_agreement(agreement: &wire::ArchivedAgreement<'_>) -> Result<Body, CodecError> {
-    let members = agreement.members.as_ref().map(read_members).transpose()?;
+    let members = agreement
+        .members
+        .as_ref()
+        .map(|members| decode_members(members).ok_or(CodecError::Members))
+        .transpose()?;
     let message: Message = native(&agreement.message);
     if let Message::Promise { configuration, .. } | Message::Begin { configuration, .. } = &message
         && members.as_ref().is_none_or(|members| members.configuration != *configuration)
@@ -301,22 +296,4 @@ fn read_vote(vote: &Archived<Vote>) -> Result<Vote, CodecError> {
         EntryKind::Swap(configuration) if !configuration.is_possible() => Err(CodecError::Members),
         _ => Ok(vote),
     }
-}
-
-/// Members and places from the wire.
-///
-/// # Errors
-/// [`CodecError::Members`].
-pub fn read_members(members: &ArchivedMembers) -> Result<Membership, CodecError> {
-    if members.seats.len() > MEMBERS_MAX {
-        return Err(CodecError::Members);
-    }
-    let seats: Vec<Seat> = members.seats.iter().map(Seat::from).collect();
-    let found: Vec<Member> = seats.iter().map(|&seat| seat.into()).collect();
-    let id_max = MemberId(members.id_max.into());
-    let configuration = Configuration::restore(members.version.into(), id_max, &found);
-    Ok(Membership {
-        configuration: configuration.ok_or(CodecError::Members)?,
-        places: seats.iter().map(|seat| seat.place).collect(),
-    })
 }

@@ -342,3 +342,6 @@ fn what_no_group_can_say_is_refused() {
         assert!(decode_message(&frame).is_err(), "{name}");
     }
 }
+
+#[global_allocator]
+static ALLOCATOR: evenkeel_host::memory::Counting = evenkeel_host::memory::Counting;

@@ -25,9 +25,7 @@ mod room;
 mod tests;
 mod versions;
 
-pub use codec::{membership, read_members};
-
-use crate::peers::{Peers, refusal_text};
+use crate::peers::Peers;
 use bytes::Bytes;
 use chunks::{Incoming, Outgoing};
 use codec::{CodecError, decode_message, encode_log_word, encode_support};
@@ -35,6 +33,7 @@ use evenkeel_control::{CallError, Nodes};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_model::Place;
+use evenkeel_node_service::transport::{encoder, refusal_text};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
 use evenkeel_paxos::Message;
 use evenkeel_quic::{CloseCode, Connection, ConnectionId, Lane, Role};
@@ -364,7 +363,7 @@ impl Links {
             log_version_min: LOG_VERSION_MIN,
             log_version: self.log_version.get(),
         };
-        let frame = self.peers.exchange(lane, &join).await?;
+        let frame = self.peers.exchange(lane, &encoder(&join)).await?;
         if frame.header.kind != Kind::Joined as u16 {
             return Err(format!("{to} refused: {}", refusal_text(&frame)));
         }

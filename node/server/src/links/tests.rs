@@ -377,9 +377,15 @@ fn why_no_connection_was_made_is_known_until_there_is_one() {
         let hello =
             Hello { cluster: Some(CLUSTER), version_min: version, version_max: version, incarnation: 1 };
         one.knows(&stranger);
-        assert!(one.peers.ask(two.place, &hello).await.is_err() && one.peers.failure(two.place).is_some());
+        assert!(
+            one.peers.ask(two.place, &encoder(&hello)).await.is_err()
+                && one.peers.failure(two.place).is_some()
+        );
         one.knows(&two);
-        assert!(one.peers.ask(two.place, &hello).await.is_ok() && one.peers.failure(two.place).is_none());
+        assert!(
+            one.peers.ask(two.place, &encoder(&hello)).await.is_ok()
+                && one.peers.failure(two.place).is_none()
+        );
     });
 }
 
@@ -432,7 +438,7 @@ fn cores_that_want_another_or_write_another_log_do_not_join() {
             (join(2, latest, next), "run `evenkeel rollout --finish` before you upgrade further".to_owned()),
         ];
         for (join, expected) in cases {
-            let answer = one.peers.exchange(&lane, &join).await.unwrap();
+            let answer = one.peers.exchange(&lane, &encoder(&join)).await.unwrap();
             let text = refusal_text(&answer);
             assert!(text.ends_with(&expected), "{text}");
         }
@@ -442,7 +448,7 @@ fn cores_that_want_another_or_write_another_log_do_not_join() {
             [(earliest, earliest, earliest), (earliest, latest, latest), (latest, next, latest)]
         {
             let lane = one.peers.open(two.place).await.unwrap();
-            let answer = one.peers.exchange(&lane, &join(2, lowest, written)).await.unwrap();
+            let answer = one.peers.exchange(&lane, &encoder(&join(2, lowest, written))).await.unwrap();
             let named = decode::<Joined>(&answer).map(|joined| u16::from(joined.log_version));
             assert_eq!(named.ok(), Some(common), "{lowest} to {written}");
             let link = two.links.link(one.place);

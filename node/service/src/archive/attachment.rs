@@ -4,21 +4,16 @@
 //! *attached*: it records that in its data directory, and never creates a marker there again. Until then it creates one
 //! only in an archive that an earlier release wrote, or as the catalogue's leader while no other member is attached.
 
-use crate::config::{ArchiveSection, When};
 use bytes::Bytes;
 use evenkeel_archive::names;
-use evenkeel_driver::write_file;
 use evenkeel_host::{ObjectError, Objects, Runtime};
 use evenkeel_model::ClusterId;
 use evenkeel_wire::message::ArchiveState;
-use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// In the data directory: where the marker was seen.
-const FILE: &str = "archive-marker";
 /// Begins the failure that a node reports until it is attached. Other nodes match on it, so it must not change.
 const UNATTACHED: &str = "the archive's marker has not been found yet";
 /// Pause between attempts to attach.
@@ -27,10 +22,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Whether a node archives, and whether it is attached. Shared by its cores and the archive thread.
 pub struct Attachment {
     cluster: ClusterId,
-    when: When,
-    file: PathBuf,
-    /// The content of the file when attached.
-    location: String,
+    /// Archiving starts with the first backup or recovery window.
+    is_on_demand: bool,
+    persist: Box<dyn Fn() -> Result<(), String> + Send + Sync>,
     is_on: AtomicBool,
     /// Why the node is not attached.
     failure: Mutex<Option<String>>,
@@ -50,19 +44,22 @@ async fn exists(store: &impl Objects, name: &str) -> Result<bool, ObjectError> {
 }
 
 impl Attachment {
-    /// Reads the node's state from its data directory.
-    pub fn load(data: &Path, cluster: ClusterId, section: &ArchiveSection) -> Attachment {
-        let (file, url) = (data.join(FILE), section.url.trim_end_matches('/'));
-        let location = format!("{url}/{}\n", names::marker(cluster));
-        let is_attached = std::fs::read_to_string(&file).is_ok_and(|text| text == location);
-        // Checked before the cores start: with archiving off, they release their logs.
-        let has_switch = |directory: &str| Path::new(directory).join(names::switch(cluster)).exists();
-        let is_on = section.when == When::Always
-            || is_attached
-            || url.strip_prefix("file://").is_some_and(has_switch);
+    /// The state at a node's start. `persist` durably records that the node is attached, and `is_attached` is whether it
+    /// has ever succeeded for this store.
+    pub fn new(
+        cluster: ClusterId,
+        is_on_demand: bool,
+        is_attached: bool,
+        persist: impl Fn() -> Result<(), String> + Send + Sync + 'static,
+    ) -> Attachment {
         let failure = Mutex::new((!is_attached).then(|| UNATTACHED.to_owned()));
-        let (when, is_on) = (section.when, is_on.into());
-        Attachment { cluster, when, file, location, is_on, failure, may_create: Notify::new() }
+        let (is_on, persist) = ((!is_on_demand || is_attached).into(), Box::new(persist));
+        Attachment { cluster, is_on_demand, persist, is_on, failure, may_create: Notify::new() }
+    }
+
+    /// Makes the node archive its logs.
+    pub fn turn_on(&self) {
+        self.is_on.store(true, Ordering::Relaxed);
     }
 
     /// Whether the node archives its logs.
@@ -77,7 +74,7 @@ impl Attachment {
 
     /// Whether the node depends on the catalogue's leader to create the marker.
     pub fn awaits_leader(&self) -> bool {
-        self.when == When::Always && self.lock().is_some()
+        !self.is_on_demand && self.lock().is_some()
     }
 
     /// Lets the next attempt create the marker in an empty store.
@@ -95,19 +92,22 @@ impl Attachment {
         while self.failure().is_some() {
             let Err(reason) = self.attach(&store, may_create).await else {
                 *self.lock() = None;
-                return self.is_on.store(true, Ordering::Relaxed);
+                return self.turn_on();
             };
             *self.lock() = Some(format!("{UNATTACHED}: {reason}"));
             may_create = runtime.within(POLL_INTERVAL, self.may_create.notified()).await.is_some();
         }
     }
 
-    async fn attach(&self, store: &impl Objects, may_create: bool) -> Result<(), String> {
+    /// Makes one attempt to attach.
+    ///
+    /// # Errors
+    /// Why it failed.
+    pub async fn attach(&self, store: &impl Objects, may_create: bool) -> Result<(), String> {
         if !self.find_marker(store, may_create).await.map_err(|error| error.to_string())? {
             return Err("mount the archive, or correct archive.url".to_owned());
         }
-        let written = write_file(&self.file, self.location.as_bytes(), 0o644);
-        written.map_err(|error| format!("{}: {error}", self.file.display()))
+        (self.persist)()
     }
 
     /// Whether the store has the marker, after creating it if that is safe.
@@ -116,57 +116,13 @@ impl Attachment {
         if exists(store, &marker).await? {
             return Ok(true);
         }
-        let is_archive = match self.when {
-            When::Asked => exists(store, &names::switch(self.cluster)).await?,
-            When::Always => {
-                may_create || !store.list(&names::tables(self.cluster), "").await?.objects.is_empty()
-            }
+        let is_archive = match self.is_on_demand {
+            true => exists(store, &names::switch(self.cluster)).await?,
+            false => may_create || !store.list(&names::tables(self.cluster), "").await?.objects.is_empty(),
         };
         if is_archive {
             store.put(&marker, Bytes::new()).await?;
         }
         Ok(is_archive)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use evenkeel_objects::Store;
-
-    const CLUSTER: ClusterId = ClusterId(7);
-
-    #[tokio::test]
-    async fn a_marker_is_created_only_in_an_existing_archive_or_by_the_leader() {
-        let (switch, log) = (names::switch(CLUSTER), format!("{}log", names::tables(CLUSTER)));
-        for (when, object, may_create, attaches) in [
-            (When::Always, "other", false, false),
-            (When::Always, &switch, false, false),
-            (When::Always, &names::marker(ClusterId(8)), false, false),
-            (When::Always, &names::marker(CLUSTER), false, true),
-            (When::Always, &log, false, true),
-            (When::Always, "other", true, true),
-            (When::Asked, "other", false, false),
-            (When::Asked, &switch, false, true),
-        ] {
-            let data = tempfile::tempdir().unwrap();
-            let path = data.path().join("store");
-            let store = Store::directory(&path).unwrap();
-            store.put(object, Bytes::new()).await.unwrap();
-            let load = |path: &Path| {
-                let section = ArchiveSection::new(format!("file://{}", path.display()));
-                Attachment::load(data.path(), CLUSTER, &ArchiveSection { when, ..section })
-            };
-            assert_eq!(load(&path).is_on(), attaches || when == When::Always, "{object}");
-            assert_eq!(load(&path).attach(&store, may_create).await.is_ok(), attaches, "{object}");
-            assert_eq!(exists(&store, &names::marker(CLUSTER)).await, Ok(attaches), "{object}");
-
-            std::fs::remove_dir_all(&path).unwrap();
-            let restarted = load(&path);
-            let state =
-                ArchiveState { is_on: restarted.is_on(), failure: restarted.failure(), ..Default::default() };
-            assert_eq!(uses_store(&state), attaches, "{object}");
-            assert!(load(&data.path().join("new")).failure().is_some(), "a new URL starts afresh");
-        }
     }
 }

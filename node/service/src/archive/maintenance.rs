@@ -4,7 +4,7 @@ use super::attachment::uses_store;
 use crate::service::Service;
 use evenkeel_archive::{RebuildError, Window};
 use evenkeel_host::together::all;
-use evenkeel_host::{ObjectError, Runtime};
+use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_partition::Job;
 use evenkeel_wire::message::{ArchiveState, AskArchive};
 use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
@@ -19,11 +19,11 @@ const RETENTION_INTERVAL: Duration = Duration::from_secs(3600);
 const RETENTION_RETRY: Duration = Duration::from_secs(60);
 
 /// Runs on every core, acts only on the catalogue's leader, and never returns.
-pub async fn maintain(service: &Rc<Service>) {
-    if let Some(way) = &service.identity.archive.way {
-        while way.archive.attachment.awaits_leader() {
+pub async fn maintain<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
+    if let Some(parts) = &service.archive.parts {
+        while parts.archive.attachment.awaits_leader() {
             if windows(service).await.is_some() && is_store_new(service).await {
-                way.archive.attachment.allow_creation();
+                parts.archive.attachment.allow_creation();
             }
             service.runtime.sleep(MARKER_INTERVAL).await;
         }
@@ -32,7 +32,7 @@ pub async fn maintain(service: &Rc<Service>) {
     let mut pause = RETENTION_INTERVAL;
     loop {
         service.runtime.sleep(std::mem::replace(&mut pause, RETENTION_INTERVAL)).await;
-        let Some(courier) = service.identity.archive.courier() else { continue };
+        let Some(courier) = service.archive.courier() else { continue };
         let now_ms = service.runtime.wall_ns() / 1_000_000;
         let Some(windows) = windows(service).await else {
             // Another node leads the catalogue and has taken over.
@@ -58,14 +58,14 @@ pub async fn maintain(service: &Rc<Service>) {
 }
 
 /// The recovery windows of all tables, if this core leads the catalogue.
-async fn windows(service: &Service) -> Option<Vec<Window>> {
+async fn windows<D: Disk, R: Runtime>(service: &Service<D, R>) -> Option<Vec<Window>> {
     let control = service.control.borrow().clone()?;
     let windows = control.windows().await.ok()?;
     Some(windows.into_iter().map(|(table, from_ms)| Window { table, from_ms }).collect())
 }
 
 /// Whether a majority of the catalogue's members answer, and none of them uses a store yet.
-async fn is_store_new(service: &Rc<Service>) -> bool {
+async fn is_store_new<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) -> bool {
     let ask = async |member| {
         let answer = service.ask_shard(member, &AskArchive {}).await?;
         if Kind::from_number(answer.header.kind) == Some(Kind::ArchiveState) {

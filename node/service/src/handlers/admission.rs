@@ -1,15 +1,16 @@
 //! Requests for items are let in, and pay what they have cost. Those of nodes, and those for the catalogue, are free: no
 //! table's owner has asked for them. Routers have taken units of the table already; for native clients that is done here.
 
-use super::answers::Unanswered;
-use super::{Caller, CorePartition, Service};
 use crate::meters::{Charge, Share, Throttled};
+use crate::mistakes::TABLE_QUOTA_IGNORED;
+use crate::response::Rejection;
+use crate::service::Service;
+use crate::session::Session;
 use evenkeel_admission::Way;
-use evenkeel_host::Runtime;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::units::write_units;
 use evenkeel_model::{PartitionId, Units};
-use evenkeel_partition::Outcome;
-use evenkeel_quic::Role;
+use evenkeel_partition::{Outcome, Partition};
 use evenkeel_wire::RefusalCode;
 
 /// What was taken for a request: of its partition's part and, for a native client, of the table's throughput.
@@ -20,35 +21,28 @@ pub(super) struct Bill<'a> {
 
 impl Bill<'_> {
     /// The request has cost so many units, for this key.
+    #[inline]
     pub(super) fn pay(self, key: &[u8], units: Units) {
         self.charge.pay(key, units);
         self.share.into_iter().for_each(|share| share.pay(units));
     }
 }
 
-impl Caller {
-    /// Whether nobody has taken units for its requests yet.
-    pub(super) fn is_native(&self) -> bool {
-        let natives = [Role::Client, Role::Admin, Role::Metadata];
-        let is_known = natives.into_iter().any(|role| self.roles.contains(role));
-        is_known && !self.roles.contains(Role::Router)
-    }
-}
-
-impl Service {
+impl<D: Disk, R: Runtime> Service<D, R> {
     /// Lets a request in that costs about so many units. Yields nothing if it is free.
     pub(super) async fn admit(
         &self,
-        caller: &Caller,
-        partition: &CorePartition,
+        session: &Session,
+        partition: &Partition<D, R>,
         way: Way,
         units: Units,
-    ) -> Result<Option<Bill<'_>>, Unanswered> {
-        if partition.row().id == PartitionId::CATALOGUE || caller.roles.contains(Role::Node) {
+    ) -> Result<Option<Bill<'_>>, Rejection> {
+        if partition.row().id == PartitionId::CATALOGUE || session.principal.is_node {
             return Ok(None);
         }
         let refused = |refusal| self.throttled(refusal, partition);
-        let share = caller.is_native().then(|| self.meters.take_share(partition, way, units));
+        let needs_share = session.is_native() && !self.runtime.errs(TABLE_QUOTA_IGNORED);
+        let share = needs_share.then(|| self.meters.take_share(partition, way, units));
         let share = share.transpose().map_err(refused)?;
         if let Some(turn) = share.as_ref().map(|share| share.turn).filter(|turn| !turn.is_zero()) {
             let _waiting = self.meters.natives.wait();
@@ -60,11 +54,11 @@ impl Service {
     }
 
     /// What a client is told that has to wait.
-    fn throttled(&self, refusal: Throttled, partition: &CorePartition) -> Unanswered {
+    fn throttled(&self, refusal: Throttled, partition: &Partition<D, R>) -> Rejection {
         let id = partition.row().id;
         let (code, message) = match refusal {
             Throttled::KeyRange => {
-                let units = self.identity.live.partition_units();
+                let units = self.node.settings.partition_units();
                 let text = format!(
                     "partition {id} has reached its limit of {units} write units per second, or three times \
                      as many read units; spread the load over more keys"
@@ -88,11 +82,12 @@ impl Service {
                 (RefusalCode::Overloaded, text)
             }
         };
-        Unanswered::new(code, message)
+        Rejection::new(code, message)
     }
 }
 
 /// What a write has cost; nothing if it had been made, and paid for, before.
+#[inline]
 pub(super) fn cost(outcome: &Outcome) -> Option<Units> {
     let sizes = match outcome {
         Outcome::Written(written) => written.sizes,

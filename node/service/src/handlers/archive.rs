@@ -1,13 +1,15 @@
 //! Requests about archives: orders to this core's archiver, and what the control plane does with tables that are kept
 //! there.
 
-use super::answers::{Unanswered, malformed, reply};
 use super::control::table_patience;
 use super::members::{for_this_disk, from_a_node};
-use super::{Caller, CoreArchiver, Service};
-use crate::archiving::NoArchive;
+use crate::archive::NoArchive;
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_archive::Unfinished;
+use evenkeel_archive::{Archiver, Unfinished};
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
 use evenkeel_wire::message::{
     ArchiveUpTo, AskArchive, AskRestore, BeginWithContent, ChangeRecovery, CompareReference, CutTable, Done,
@@ -16,67 +18,67 @@ use evenkeel_wire::message::{
 use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::rc::Rc;
 
-impl From<Unfinished> for Unanswered {
-    fn from(unfinished: Unfinished) -> Unanswered {
+impl From<Unfinished> for Rejection {
+    fn from(unfinished: Unfinished) -> Rejection {
         let code = match unfinished {
-            Unfinished::NotLeader(redirect) => return Unanswered::Elsewhere(redirect),
+            Unfinished::NotLeader(redirect) => return Rejection::Elsewhere(redirect),
             Unfinished::NotHere => RefusalCode::WrongPartition,
             Unfinished::UnderWay(_) => RefusalCode::Overloaded,
             Unfinished::Failed(_) => RefusalCode::Invalid,
         };
-        Unanswered::new(code, unfinished.to_string())
+        Rejection::new(code, unfinished.to_string())
     }
 }
 
-impl From<NoArchive> for Unanswered {
-    fn from(none: NoArchive) -> Unanswered {
+impl From<NoArchive> for Rejection {
+    fn from(none: NoArchive) -> Rejection {
         let code = match none {
             NoArchive::Never => RefusalCode::Unsupported,
             NoArchive::NotYet => RefusalCode::Overloaded,
         };
-        Unanswered::new(code, none.to_string())
+        Rejection::new(code, none.to_string())
     }
 }
 
-impl Service {
-    fn archiver(&self) -> Result<Rc<CoreArchiver>, Unanswered> {
-        Ok(self.identity.archive.archiver()?)
+impl<D: Disk, R: Runtime> Service<D, R> {
+    fn archiver(&self) -> Result<Rc<Archiver<D, R>>, Rejection> {
+        Ok(self.archive.archiver()?)
     }
 
-    pub(super) async fn archive_up_to(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
-        from_a_node(caller)?;
+    pub(super) async fn archive_up_to(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        from_a_node(session)?;
         let order = ArchiveUpTo::from(decode::<ArchiveUpTo>(frame).map_err(malformed)?);
         self.archiver()?.archive_up_to(&order).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) fn begin_with_content(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
-        from_a_node(caller)?;
+    pub(super) fn begin_with_content(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        from_a_node(session)?;
         let asked = decode::<BeginWithContent>(frame).map_err(malformed)?;
         // A refusal would end the restore. This core may keep an archive again soon, or its node is given up.
-        let not_yet = |reason: String| Unanswered::new(RefusalCode::Overloaded, reason);
-        let archiver = self.identity.archive.archiver().map_err(|none| not_yet(none.to_string()))?;
+        let not_yet = |reason: String| Rejection::new(RefusalCode::Overloaded, reason);
+        let archiver = self.archive.archiver().map_err(|none| not_yet(none.to_string()))?;
         for_this_disk(&self.identity, asked.store.into())
             .map_err(|_| not_yet("the node is registered with a different disk".to_owned()))?;
         archiver.begin_with_content(&asked.row, &(&asked.source).into())?;
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) fn archive_state(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn archive_state(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<AskArchive>(frame).map_err(malformed)?;
-        Ok(reply(&frame.header, &self.identity.archive.told_state()?))
+        Ok(reply(&frame.header, &self.archive.told_state()?))
     }
 
-    pub(super) fn compare_reference(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn compare_reference(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<CompareReference>(frame).map_err(malformed)?;
         let partition = self.partition((&asked.partition).into(), (&asked.generation).into())?;
         if !partition.serves() {
-            return Err(Unanswered::Elsewhere(Box::new(partition.redirect())));
+            return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
         }
         Ok(reply(&frame.header, &self.archiver()?.compare_reference(&partition, asked.begin)))
     }
 
-    pub(super) async fn change_recovery(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn change_recovery(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<ChangeRecovery>(frame).map_err(malformed)?;
         let change = asked.change.as_ref().map(RecoveryChange::from);
         let patience = table_patience(&frame.header);
@@ -84,7 +86,7 @@ impl Service {
         Ok(reply(&frame.header, &recovery))
     }
 
-    pub(super) async fn cut_table(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn cut_table(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<CutTable>(frame).map_err(malformed)?;
         let time = asked.time.as_ref().map(Timestamp::from);
         let cut = self.control()?.cut_table(&asked.table, time, table_patience(&frame.header)).await?;
@@ -95,13 +97,13 @@ impl Service {
         Ok(reply(&frame.header, &cut))
     }
 
-    pub(super) async fn restore_table(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn restore_table(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<RestoreTable>(frame).map_err(malformed)?;
         let row = self.control()?.restore_table(asked, table_patience(&frame.header)).await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
-    pub(super) async fn restoring(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn restoring(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<AskRestore>(frame).map_err(malformed)?;
         Ok(reply(&frame.header, &self.control()?.ask_restore(&asked.table).await?))
     }

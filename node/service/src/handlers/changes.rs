@@ -1,27 +1,29 @@
 //! Requests about changes of items: from the partitions of a table to those of its indexes, and from readers of its stream.
 
-use super::answers::{Unanswered, malformed, reply};
 use super::items::Asked;
 use super::members::from_a_node;
-use super::{Caller, CorePartition, Service};
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_changes::orders;
 use evenkeel_control::orders::feed_state;
-use evenkeel_host::Runtime;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::write_units;
+use evenkeel_partition::Partition;
 use evenkeel_wire::message::{AskClock, AskFeed, Clock, ReadChanges, TakeChanges};
 use evenkeel_wire::{Frame, decode};
 
-impl Service {
-    pub(super) async fn take_changes(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
-        from_a_node(caller)?;
+impl<D: Disk, R: Runtime> Service<D, R> {
+    pub(super) async fn take_changes(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        from_a_node(session)?;
         let batch = decode::<TakeChanges>(frame).map_err(malformed)?;
         let key = orders::first_key(batch);
         let asked = Asked::new(&frame.header, &batch.partition, &batch.generation, key);
         let owner = self.owner(&asked)?;
-        let take = async |owner: &CorePartition| orders::take_changes_in(owner, batch).await;
-        let taken = self.ask_owner(caller, &asked, owner.clone(), take).await?;
+        let take = async |owner: &Partition<D, R>| orders::take_changes_in(owner, batch).await;
+        let taken = self.ask_owner(session, &asked, owner.clone(), take).await?;
         // Writers have paid for this already, but the partition may have to be split because of it.
         for row in batch.rows.iter() {
             let bytes = row.item.as_deref().map_or(0, stored_item_bytes);
@@ -30,18 +32,18 @@ impl Service {
         Ok(reply(&frame.header, &taken))
     }
 
-    pub(super) fn feed_state(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn feed_state(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = AskFeed::from(decode::<AskFeed>(frame).map_err(malformed)?);
         Ok(reply(&frame.header, &feed_state(&self.shard, &asked)?))
     }
 
-    pub(super) async fn read_changes(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn read_changes(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = ReadChanges::from(decode::<ReadChanges>(frame).map_err(malformed)?);
         let records = orders::read_changes(&self.shard, &asked).await?;
         Ok(reply(&frame.header, &records.answer()))
     }
 
-    pub(super) fn clock(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn clock(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<AskClock>(frame).map_err(malformed)?;
         Ok(reply(&frame.header, &Clock { wall_ns: self.runtime.wall_ns() }))
     }

@@ -1,19 +1,20 @@
 //! Requests to compare what the members of a partition hold. The leader does it, and reports how far it has come.
 
-use super::Service;
-use super::answers::{Unanswered, malformed, reply};
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
 use bytes::Bytes;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_partition::{Comparison, Difference};
 use evenkeel_wire::message::{ComparePartition, Compared, Differing, KeyRange};
 use evenkeel_wire::{Frame, decode};
 
-impl Service {
-    pub(super) fn compare_partition(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+impl<D: Disk, R: Runtime> Service<D, R> {
+    pub(super) fn compare_partition(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<ComparePartition>(frame).map_err(malformed)?;
         let partition = self.partition((&asked.partition).into(), (&asked.generation).into())?;
         let leads = if asked.begin { partition.compare().is_some() } else { partition.serves() };
         if !leads {
-            return Err(Unanswered::Elsewhere(Box::new(partition.redirect())));
+            return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
         }
         Ok(reply(&frame.header, &compared(partition.comparison())))
     }

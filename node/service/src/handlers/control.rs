@@ -1,12 +1,14 @@
 //! Requests to the control plane, about tables, users and nodes.
 
-use super::answers::{Unanswered, malformed, reply};
-use super::{CATALOGUE_GENERATION, Caller, CoreControl, Service};
 use crate::limits::TABLE_PATIENCE_MAX;
+use crate::response::{Rejection, malformed, reply};
+use crate::service::{CATALOGUE_GENERATION, Service};
+use crate::session::Session;
 use bytes::Bytes;
+use evenkeel_control::Control;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::SettingsChange;
 use evenkeel_model::{NodeId, PartitionId};
-use evenkeel_quic::Role;
 use evenkeel_wire::message::{
     ChangeNode, ChangeUser, CreateTable, CreateTableWith, DeleteTable, DescribeCluster, DescribeHealth, Done,
     HealthReport, RegisterNode, SetUser, ShardReport, ShardWishes, Table, UpdateTable, UpdateTableWith,
@@ -15,11 +17,11 @@ use evenkeel_wire::{Frame, FrameHeader, RefusalCode, decode};
 use std::rc::Rc;
 use std::time::Duration;
 
-impl Service {
-    pub(super) fn control(&self) -> Result<Rc<CoreControl>, Unanswered> {
+impl<D: Disk, R: Runtime> Service<D, R> {
+    pub(super) fn control(&self) -> Result<Rc<Control<D, R>>, Rejection> {
         let elsewhere = || {
             let text = "the control plane runs on the catalogue leader (partition 0), not on this shard";
-            Unanswered::new(RefusalCode::WrongPartition, text)
+            Rejection::new(RefusalCode::WrongPartition, text)
         };
         let partition = self.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
         let control = self.control.borrow().clone().zip(partition);
@@ -28,7 +30,7 @@ impl Service {
         control.map(|(control, _)| control).ok_or_else(elsewhere)
     }
 
-    pub(super) async fn create_table(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn create_table(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<CreateTable>(frame).map_err(malformed)?;
         let row = self
             .control()?
@@ -37,7 +39,7 @@ impl Service {
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
-    pub(super) async fn create_table_with(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn create_table_with(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<CreateTableWith>(frame).map_err(malformed)?;
         let row = self
             .control()?
@@ -46,74 +48,74 @@ impl Service {
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
-    pub(super) async fn update_table(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn update_table(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<UpdateTable>(frame).map_err(malformed)?;
         let row = self.control()?.update_table(asked, SettingsChange::default()).await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
-    pub(super) async fn update_table_with(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn update_table_with(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<UpdateTableWith>(frame).map_err(malformed)?;
         let row = self.control()?.update_table(&asked.change, (&asked.settings).into()).await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
-    pub(super) async fn delete_table(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn delete_table(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<DeleteTable>(frame).map_err(malformed)?;
         let row = self.control()?.delete_table(&asked.name, table_patience(&frame.header)).await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
-    pub(super) async fn change_user(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn change_user(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<ChangeUser>(frame).map_err(malformed)?;
         self.control()?.change_user(asked).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) async fn set_user(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn set_user(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<SetUser>(frame).map_err(malformed)?;
         self.control()?.set_user(asked).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) async fn register_node(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn register_node(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<RegisterNode>(frame).map_err(malformed)?;
-        only_from(caller, (&asked.node.id).into())?;
+        only_from(session, (&asked.node.id).into())?;
         self.control()?.register_node(asked).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) async fn shard_report(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn shard_report(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let report = ShardReport::from(decode::<ShardReport>(frame).map_err(malformed)?);
-        only_from(caller, report.place.node)?;
+        only_from(session, report.place.node)?;
         Ok(reply(&frame.header, &self.control()?.hear(&report).await?))
     }
 
-    pub(super) async fn health_report(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn health_report(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let message = HealthReport::from(decode::<HealthReport>(frame).map_err(malformed)?);
-        only_from(caller, message.report.place.node)?;
+        only_from(session, message.report.place.node)?;
         Ok(reply(&frame.header, &self.control()?.hear_health(&message).await?))
     }
 
-    pub(super) async fn describe_health(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn describe_health(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<DescribeHealth>(frame).map_err(malformed)?;
         Ok(reply(&frame.header, &self.control()?.describe_health().await?))
     }
 
-    pub(super) fn shard_wishes(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn shard_wishes(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let wishes = ShardWishes::from(decode::<ShardWishes>(frame).map_err(malformed)?);
-        only_from(caller, wishes.place.node)?;
+        only_from(session, wishes.place.node)?;
         self.control()?.hear_wishes(&wishes)?;
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) async fn change_node(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn change_node(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<ChangeNode>(frame).map_err(malformed)?;
         self.control()?.change_node((&asked.node).into(), (&asked.change).into()).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) async fn describe_cluster(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn describe_cluster(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<DescribeCluster>(frame).map_err(malformed)?;
         Ok(reply(&frame.header, &self.control()?.describe_cluster().await?))
     }
@@ -126,10 +128,10 @@ pub(super) fn table_patience(header: &FrameHeader) -> Duration {
 }
 
 /// Only this very node may ask.
-pub(super) fn only_from(caller: &Caller, node: NodeId) -> Result<(), Unanswered> {
-    if caller.roles.contains(Role::Node) && caller.node == Some(node) {
+pub(super) fn only_from(session: &Session, node: NodeId) -> Result<(), Rejection> {
+    if session.principal.is_node && session.principal.node == Some(node) {
         return Ok(());
     }
     let text = format!("the peer's certificate was not issued for node {node}");
-    Err(Unanswered::new(RefusalCode::Forbidden, text))
+    Err(Rejection::new(RefusalCode::Forbidden, text))
 }

@@ -1,12 +1,13 @@
 //! Copies that have lost acknowledged data with a damaged log. If there are other copies, they replace them. The only
 //! copy of a partition goes on without the lost data once an operator has accepted the loss.
 
-use super::answers::{Unanswered, malformed, reply};
 use super::control::only_from;
-use super::{Caller, Service};
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_control::Members;
 use evenkeel_control::orders::partition_row;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{PartitionId, Place, encode_item};
 use evenkeel_partition::{BrokenCopy, RecoverError};
@@ -15,7 +16,7 @@ use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::rc::Rc;
 
 /// Why a copy answers nobody, and what becomes of it.
-pub fn refusal_of(copy: &BrokenCopy) -> String {
+pub fn damage_message(copy: &BrokenCopy) -> String {
     let BrokenCopy { id, missing, .. } = copy;
     let goes_on =
         format!("run `evenkeel partition recover {id} --accept-loss` to continue without the lost data");
@@ -28,19 +29,27 @@ pub fn refusal_of(copy: &BrokenCopy) -> String {
     }
 }
 
-impl Service {
-    pub(super) async fn rejoin(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+/// The error message for requests to a quarantined replica.
+pub fn quarantine_message(id: PartitionId) -> String {
+    format!(
+        "the replica of partition {id} is quarantined because it crashed its node repeatedly; delete its table, or fix \
+         the cause and run `evenkeel partition release {id}` on the node"
+    )
+}
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    pub(super) async fn rejoin(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<Rejoin>(frame).map_err(malformed)?;
         let at = Place::from(&asked.place);
-        only_from(caller, at.node)?;
+        only_from(session, at.node)?;
         if self.control()?.rejoin(at, asked.incarnation.into()).await? {
             return Ok(reply(&frame.header, &Done {}));
         }
-        Err(Unanswered::new(RefusalCode::Overloaded, format!("the replicas on {at} are being replaced")))
+        Err(Rejection::new(RefusalCode::Overloaded, format!("the replicas on {at} are being replaced")))
     }
 
     /// Lets the only copy of a partition go on without what it lacks.
-    pub(super) async fn accept_loss(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn accept_loss(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<AcceptLoss>(frame).map_err(malformed)?;
         let id = PartitionId::from(&asked.partition);
         let copy = self.shard.broken_copy(id);
@@ -63,7 +72,7 @@ impl Service {
 
     /// Tells the only copy of a partition what it is, if it has lost that too. If nothing is left of the copy, begins
     /// it anew.
-    async fn describe_again(&self, id: PartitionId, is_left: bool) -> Result<(), Unanswered> {
+    async fn describe_again(&self, id: PartitionId, is_left: bool) -> Result<(), Rejection> {
         let row = self.row_of(id).await?;
         let [only] = row.replicas[..] else { return Err(RecoverError::HasOthers(id).into()) };
         if only.place != self.identity.place || self.shard.serving(id, row.generation).is_some() {
@@ -78,7 +87,7 @@ impl Service {
     }
 
     /// What the catalogue says of a partition.
-    async fn row_of(&self, id: PartitionId) -> Result<PartitionRow, Unanswered> {
+    async fn row_of(&self, id: PartitionId) -> Result<PartitionRow, Rejection> {
         if id == PartitionId::CATALOGUE {
             return Ok(PartitionRow::catalogue(self.identity.founders.clone()));
         }
@@ -88,7 +97,7 @@ impl Service {
             Err(_) => {
                 let text =
                     format!("cannot look up partition {id}: the catalogue is unavailable; retry later");
-                Err(Unanswered::new(RefusalCode::Overloaded, text))
+                Err(Rejection::new(RefusalCode::Overloaded, text))
             }
         }
     }

@@ -1,36 +1,38 @@
 //! Requests about tables that have more to do than keep their items: to the control plane, and from it to partitions.
 
-use super::answers::{Unanswered, malformed, reply};
 use super::control::table_patience;
 use super::items::leader_patience;
 use super::members::from_a_node;
-use super::{Caller, Service};
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_control::orders::renew_duties;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::message::{CreateFullTable, Done, MakeLedger, RenewDuties, Table, UpdateFullTable};
 use evenkeel_wire::{Frame, decode};
 
-impl Service {
-    pub(super) async fn create_full_table(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+impl<D: Disk, R: Runtime> Service<D, R> {
+    pub(super) async fn create_full_table(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<CreateFullTable>(frame).map_err(malformed)?;
         let row = self.control()?.create_full_table(asked, table_patience(&frame.header)).await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
-    pub(super) async fn update_full_table(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn update_full_table(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<UpdateFullTable>(frame).map_err(malformed)?;
         let row = self.control()?.update_full_table(asked, table_patience(&frame.header)).await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
-    pub(super) async fn make_ledger(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn make_ledger(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<MakeLedger>(frame).map_err(malformed)?;
         let row = self.control()?.make_ledger(table_patience(&frame.header)).await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
-    pub(super) async fn renew_duties(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
-        from_a_node(caller)?;
+    pub(super) async fn renew_duties(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        from_a_node(session)?;
         let order = RenewDuties::from(decode::<RenewDuties>(frame).map_err(malformed)?);
         renew_duties(&self.shard, &order, leader_patience(&frame.header)).await?;
         Ok(reply(&frame.header, &Done {}))

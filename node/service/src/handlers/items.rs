@@ -1,20 +1,23 @@
 //! Requests for items: calls of partitions, and their answers.
 //!
-//! A member that does not lead says who does (`owners.rs`). While nobody leads, a request waits here for the next leader,
+//! A member that does not lead says who does (`redirects.rs`). While nobody leads, a request waits here for the next leader,
 //! as long as its time allows. So an election costs each client one more answer, and causes no storm of requests.
 
-use super::answers::{Unanswered, bad_program, malformed, redirect_of, reply, write_reply};
-use super::charges::cost;
-use super::{Caller, CorePartition, Service, refusal_of};
+use super::admission::cost;
+use super::{damage_message, quarantine_message};
 use crate::limits::{LEADER_PATIENCE_MAX, WATCH_PATIENCE_MAX};
-use crate::quarantine;
+use crate::mistakes::{KEY_NOT_FORWARDED, THROTTLED_WRITE_APPLIED, WRITE_NOT_CHARGED};
+use crate::response::{Rejection, bad_program, malformed, redirect_of, reply, write_reply};
+use crate::service::Service;
+use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_admission::Way;
 use evenkeel_expression::{ConditionView, UpdateView};
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::{read_units, write_units};
 use evenkeel_model::{Generation, PartitionId, Slot};
-use evenkeel_partition::{Change, RequestToken, Terms};
+use evenkeel_partition::{Change, Partition, RequestToken, Terms};
 use evenkeel_wire::frame::SIZES_TOLD_FROM;
 use evenkeel_wire::message::{
     ArchivedAttempt, ArchivedTerms, Changed, Delete, Found, Get, PartitionCounts, PartitionState,
@@ -25,6 +28,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a request with this header may wait for a leader. The client needs the rest of the time to ask that leader.
+#[inline]
 pub(super) fn leader_patience(header: &FrameHeader) -> Duration {
     let given = Duration::from_micros(header.timeout_us);
     if given.is_zero() { LEADER_PATIENCE_MAX } else { (given / 2).min(LEADER_PATIENCE_MAX) }
@@ -53,50 +57,51 @@ impl<'a> Asked<'a> {
     }
 }
 
-impl Service {
+impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) fn partition(
         &self,
         id: PartitionId,
         generation: Generation,
-    ) -> Result<Rc<CorePartition>, Unanswered> {
+    ) -> Result<Rc<Partition<D, R>>, Rejection> {
         self.shard.serving(id, generation).ok_or_else(|| self.missing(id, generation))
     }
 
     /// Why nobody here answers for a partition.
-    pub(super) fn missing(&self, id: PartitionId, generation: Generation) -> Unanswered {
+    pub(super) fn missing(&self, id: PartitionId, generation: Generation) -> Rejection {
         match self.shard.broken_copy(id) {
             Some(copy) => {
                 let code = if copy.is_only { RefusalCode::Damaged } else { RefusalCode::WrongPartition };
                 let is_quarantined = self.shard.is_quarantined(id);
-                Unanswered::new(
+                Rejection::new(
                     code,
-                    if is_quarantined { quarantine::rejection(id) } else { refusal_of(&copy) },
+                    if is_quarantined { quarantine_message(id) } else { damage_message(&copy) },
                 )
             }
             None => {
                 let message = format!("partition {id} of generation {generation} is not on this shard");
-                Unanswered::new(RefusalCode::WrongPartition, message)
+                Rejection::new(RefusalCode::WrongPartition, message)
             }
         }
     }
 
     /// Whoever answers for the key now.
-    pub(super) fn owner(&self, asked: &Asked<'_>) -> Result<Rc<CorePartition>, Unanswered> {
+    pub(super) fn owner(&self, asked: &Asked<'_>) -> Result<Rc<Partition<D, R>>, Rejection> {
         let owner = self.shard.owner(asked.id, asked.generation, asked.key);
+        let owner = owner.filter(|owner| !self.runtime.errs(KEY_NOT_FORWARDED) || owner.row().id == asked.id);
         owner.ok_or_else(|| self.missing(asked.id, asked.generation))
     }
 
     /// Asks a partition. If nobody leads it, waits not longer than `patience`, and asks again if this member has come to
     /// lead. Yields nothing if the partition has been split meanwhile, and did not answer because of that.
-    pub(super) async fn ask<T, E: Into<Unanswered>>(
+    pub(super) async fn ask<T, E: Into<Rejection>>(
         &self,
-        partition: &CorePartition,
+        partition: &Partition<D, R>,
         patience: impl Fn() -> Duration,
-        ask: impl AsyncFn(&CorePartition) -> Result<T, E>,
-    ) -> Result<Option<T>, Unanswered> {
-        let ask = async || ask(partition).await.map_err(Into::<Unanswered>::into);
+        ask: impl AsyncFn(&Partition<D, R>) -> Result<T, E>,
+    ) -> Result<Option<T>, Rejection> {
+        let ask = async || ask(partition).await.map_err(Into::<Rejection>::into);
         let first = match ask().await {
-            Err(Unanswered::Elsewhere(redirect)) if redirect.leader.is_none() => redirect,
+            Err(Rejection::Elsewhere(redirect)) if redirect.leader.is_none() => redirect,
             Err(error) if partition.is_split() && error.is_elsewhere() => return Ok(None),
             settled => return settled.map(Some),
         };
@@ -105,45 +110,45 @@ impl Service {
         let is_here = || self.shard.serving(partition.row().id, partition.row().generation).is_some();
         match redirect.leader {
             _ if partition.is_split() && !is_here() => Ok(None),
-            None => Err(Unanswered::Elsewhere(first)),
+            None => Err(Rejection::Elsewhere(first)),
             Some(leader) if leader == partition.member() => match ask().await {
                 Err(error) if partition.is_split() && error.is_elsewhere() => Ok(None),
                 settled => settled.map(Some),
             },
-            Some(_) => Err(Unanswered::Elsewhere(Box::new(redirect))),
+            Some(_) => Err(Rejection::Elsewhere(Box::new(redirect))),
         }
     }
 
     /// Asks the owner of a key and, if that is split meanwhile, the half that owns the key then.
-    pub(super) async fn ask_owner<T, E: Into<Unanswered>>(
+    pub(super) async fn ask_owner<T, E: Into<Rejection>>(
         &self,
-        caller: &Caller,
+        session: &Session,
         asked: &Asked<'_>,
-        mut owner: Rc<CorePartition>,
-        ask: impl AsyncFn(&CorePartition) -> Result<T, E>,
-    ) -> Result<T, Unanswered> {
+        mut owner: Rc<Partition<D, R>>,
+        ask: impl AsyncFn(&Partition<D, R>) -> Result<T, E>,
+    ) -> Result<T, Rejection> {
         let patience = || if asked.of_leader { leader_patience(asked.header) } else { Duration::ZERO };
         loop {
             let answer = self.ask(&owner, patience, &ask).await;
-            if let Some(answer) = answer.map_err(|unanswered| self.name_owner(caller, &owner, unanswered))? {
+            if let Some(answer) = answer.map_err(|rejection| self.name_owner(session, &owner, rejection))? {
                 return Ok(answer);
             }
             owner = self.owner(asked)?;
         }
     }
 
-    pub(super) async fn get(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn get(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let get = decode::<Get>(frame).map_err(malformed)?;
         let asked = Asked::new(&frame.header, &get.partition, &get.generation, &get.key);
         let asked = Asked { of_leader: get.consistent, ..asked };
         self.counts.items_wanted(asked.id);
         let owner = self.owner(&asked)?;
-        let bill = self.admit(caller, &owner, Way::Read, read_units(0, asked.of_leader)).await?;
-        let read = async |owner: &CorePartition| match asked.of_leader {
+        let bill = self.admit(session, &owner, Way::Read, read_units(0, asked.of_leader)).await?;
+        let read = async |owner: &Partition<D, R>| match asked.of_leader {
             true => owner.get(asked.key).await,
             false => owner.get_eventual(asked.key).await,
         };
-        let image = self.ask_owner(caller, &asked, owner, read).await?;
+        let image = self.ask_owner(session, &asked, owner, read).await?;
         if let Some(bill) = bill {
             let bytes = image.as_deref().map_or(0, stored_item_bytes);
             bill.pay(asked.key, read_units(bytes, asked.of_leader));
@@ -153,69 +158,76 @@ impl Service {
 
     async fn write(
         &self,
-        caller: &Caller,
+        session: &Session,
         asked: Asked<'_>,
         change: Change<'_>,
         terms: &ArchivedTerms<'_>,
-    ) -> Result<Bytes, Unanswered> {
+    ) -> Result<Bytes, Rejection> {
         self.counts.items_wanted(asked.id);
         let (owner, terms) = (self.owner(&asked)?, read_terms(terms)?);
         let bytes = match change {
             Change::Put(item) => stored_item_bytes(item).min(item.len() as u64),
             Change::Delete | Change::Update { .. } => 0,
         };
-        let bill = match self.admit(caller, &owner, Way::Write, write_units(bytes)).await {
+        let bill = match self.admit(session, &owner, Way::Write, write_units(bytes)).await {
             // It may have been made before its leader changed. After a refusal nobody would ever know.
-            Err(_) if terms.is_repeated && !caller.is_native() => None,
+            Err(_) if terms.is_repeated && !session.is_native() => None,
+            Err(rejection) if self.runtime.errs(THROTTLED_WRITE_APPLIED) => {
+                Box::pin(owner.write(asked.key, change, terms)).await?;
+                return Err(rejection);
+            }
             admitted => admitted?,
         };
-        let write = async |owner: &CorePartition| owner.write(asked.key, change, terms).await;
-        let outcome = self.ask_owner(caller, &asked, owner, write).await?;
-        if let Some((bill, units)) = bill.zip(cost(&outcome)) {
+        let write = async |owner: &Partition<D, R>| owner.write(asked.key, change, terms).await;
+        let outcome = self.ask_owner(session, &asked, owner, write).await?;
+        if let Some((bill, units)) = bill.zip(cost(&outcome))
+            && !self.runtime.errs(WRITE_NOT_CHARGED)
+        {
             bill.pay(asked.key, units);
         }
-        Ok(write_reply(asked.header, &outcome, &terms, caller.version.get() >= SIZES_TOLD_FROM))
+        Ok(write_reply(asked.header, &outcome, &terms, session.version.get() >= SIZES_TOLD_FROM))
     }
 
-    pub(super) async fn put(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn put(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let put = decode::<Put>(frame).map_err(malformed)?;
         let asked = Asked::new(&frame.header, &put.partition, &put.generation, &put.key);
-        self.write(caller, asked, Change::Put(&put.item), &put.terms).await
+        self.write(session, asked, Change::Put(&put.item), &put.terms).await
     }
 
-    pub(super) async fn delete(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn delete(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let delete = decode::<Delete>(frame).map_err(malformed)?;
         let asked = Asked::new(&frame.header, &delete.partition, &delete.generation, &delete.key);
-        self.write(caller, asked, Change::Delete, &delete.terms).await
+        self.write(session, asked, Change::Delete, &delete.terms).await
     }
 
-    pub(super) async fn update(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn update(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let update = decode::<Update>(frame).map_err(malformed)?;
         let program = UpdateView::check(&update.program).map_err(bad_program)?;
         let asked = Asked::new(&frame.header, &update.partition, &update.generation, &update.key);
-        self.write(caller, asked, Change::Update { program, key_item: &update.key_item }, &update.terms).await
+        self.write(session, asked, Change::Update { program, key_item: &update.key_item }, &update.terms)
+            .await
     }
 
-    pub(super) async fn watch(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn watch(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let watch = decode::<Watch>(frame).map_err(malformed)?;
         let partition = self.partition((&watch.partition).into(), (&watch.generation).into())?;
         if partition.is_removed() {
             // It hears of no change any more.
-            return Err(Unanswered::Elsewhere(Box::new(partition.redirect())));
+            return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
         }
         let given = Duration::from_micros(frame.header.timeout_us) / 2;
         let applied = partition.changed(Slot::from(&watch.after), given.min(WATCH_PATIENCE_MAX)).await;
         Ok(reply(&frame.header, &Changed { applied }))
     }
 
-    pub(super) fn partition_statistics(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn partition_statistics(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<PartitionStatistics>(frame).map_err(malformed)?;
         let partition = self.partition((&asked.partition).into(), (&asked.generation).into())?;
         let counts = partition.counts();
         Ok(reply(&frame.header, &PartitionCounts { items: counts.items, bytes: counts.bytes }))
     }
 
-    pub(super) fn partition_state(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn partition_state(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<PartitionState>(frame).map_err(malformed)?;
         let partition = self.partition((&asked.partition).into(), (&asked.generation).into())?;
         let (state, counts) = (partition.report(), partition.counts());
@@ -238,7 +250,8 @@ impl Service {
     }
 }
 
-fn read_terms<'a>(asked: &'a ArchivedTerms<'_>) -> Result<Terms<'a>, Unanswered> {
+#[inline]
+fn read_terms<'a>(asked: &'a ArchivedTerms<'_>) -> Result<Terms<'a>, Rejection> {
     let condition = asked.condition.as_ref().map(|condition| ConditionView::check(condition));
     let (token, is_repeated) = match &asked.attempt {
         ArchivedAttempt::Unnamed => (None, false),

@@ -1,23 +1,25 @@
 //! Requests that only tables with local indexes need.
 
-use super::answers::{Unanswered, malformed, reply};
-use super::{Caller, CorePartition, Service};
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_partition::RangeRequest;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_partition::{Partition, RangeRequest};
 use evenkeel_wire::message::{CollectionWeight, RangeOfIndex, WeighCollection};
 use evenkeel_wire::{Frame, decode};
 
-impl Service {
-    pub(super) async fn range_of_index(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+impl<D: Disk, R: Runtime> Service<D, R> {
+    pub(super) async fn range_of_index(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<RangeOfIndex>(frame).map_err(malformed)?;
         let (index, whole, strong) = (asked.index, asked.whole, asked.range.consistent);
-        let read = async |owner: &CorePartition, request: RangeRequest<'_>| {
+        let read = async |owner: &Partition<D, R>, request: RangeRequest<'_>| {
             owner.range_of_index(index, whole, request, strong).await
         };
-        self.span(caller, &frame.header, &asked.range, read).await
+        self.span(session, &frame.header, &asked.range, read).await
     }
 
-    pub(super) async fn weigh_collection(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn weigh_collection(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<WeighCollection>(frame).map_err(malformed)?;
         let (id, generation) = ((&asked.partition).into(), (&asked.generation).into());
         let owner =

@@ -1,40 +1,41 @@
 //! Orders about the members of groups: made and dropped on whichever shard, changed by the leader of the group.
 
-use super::answers::{Unanswered, malformed, reply};
 use super::control::only_from;
 use super::items::leader_patience;
-use super::{Caller, Identity, Service};
+use crate::response::{Rejection, malformed, reply};
+use crate::service::{Identity, Service};
+use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_control::Unfinished;
 use evenkeel_control::orders::{make_member, split_partition};
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Place};
 use evenkeel_paxos::Member;
-use evenkeel_quic::Role;
 use evenkeel_wire::message::{
     CreatePartition, Done, DropPartition, GrowGroup, PassLead, ReplaceMember, SplitPartition, TakeBack,
 };
 use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::rc::Rc;
 
-impl From<Unfinished> for Unanswered {
-    fn from(unfinished: Unfinished) -> Unanswered {
+impl From<Unfinished> for Rejection {
+    fn from(unfinished: Unfinished) -> Rejection {
         let code = match unfinished {
-            Unfinished::NotLeader(redirect) => return Unanswered::Elsewhere(redirect),
+            Unfinished::NotLeader(redirect) => return Rejection::Elsewhere(redirect),
             Unfinished::NotHere => RefusalCode::WrongPartition,
             Unfinished::Forbidden(_) | Unfinished::Failed(_) => RefusalCode::Invalid,
             Unfinished::UnderWay(_) => RefusalCode::Overloaded,
         };
-        Unanswered::new(code, unfinished.to_string())
+        Rejection::new(code, unfinished.to_string())
     }
 }
 
-impl Service {
+impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn create_partition(
         self: &Rc<Self>,
-        caller: &Caller,
+        session: &Session,
         frame: &Frame,
-    ) -> Result<Bytes, Unanswered> {
-        from_a_node(caller)?;
+    ) -> Result<Bytes, Rejection> {
+        from_a_node(session)?;
         let asked = decode::<CreatePartition>(frame).map_err(malformed)?;
         for_this_disk(&self.identity, asked.store.into())?;
         let id = PartitionId::from(&asked.partition);
@@ -46,8 +47,8 @@ impl Service {
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) async fn drop_partition(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
-        from_a_node(caller)?;
+    pub(super) async fn drop_partition(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        from_a_node(session)?;
         let asked = decode::<DropPartition>(frame).map_err(malformed)?;
         let member = asked.member.as_ref().map(|member| member.into());
         let dropped =
@@ -56,8 +57,8 @@ impl Service {
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) fn replace_member(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
-        from_a_node(caller)?;
+    pub(super) fn replace_member(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        from_a_node(session)?;
         let asked = decode::<ReplaceMember>(frame).map_err(malformed)?;
         self.succession.replace(&ReplaceMember {
             partition: (&asked.partition).into(),
@@ -69,8 +70,8 @@ impl Service {
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) fn grow_group(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
-        from_a_node(caller)?;
+    pub(super) fn grow_group(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        from_a_node(session)?;
         let asked = decode::<GrowGroup>(frame).map_err(malformed)?;
         self.succession.grow(&GrowGroup {
             partition: (&asked.partition).into(),
@@ -80,8 +81,8 @@ impl Service {
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) fn pass_lead(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
-        from_a_node(caller)?;
+    pub(super) fn pass_lead(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        from_a_node(session)?;
         let asked = decode::<PassLead>(frame).map_err(malformed)?;
         self.succession.pass_lead(&PassLead {
             partition: (&asked.partition).into(),
@@ -91,17 +92,17 @@ impl Service {
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) async fn split_partition(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
-        from_a_node(caller)?;
+    pub(super) async fn split_partition(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        from_a_node(session)?;
         let order = SplitPartition::from(decode::<SplitPartition>(frame).map_err(malformed)?);
         let parted = split_partition(&self.shard, &order, leader_patience(&frame.header)).await?;
         Ok(reply(&frame.header, &parted))
     }
 
-    pub(super) fn take_back(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn take_back(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<TakeBack>(frame).map_err(malformed)?;
         let at = Place::from(&asked.at);
-        only_from(caller, at.node)?;
+        only_from(session, at.node)?;
         self.succession.take_back(&TakeBack {
             partition: (&asked.partition).into(),
             generation: (&asked.generation).into(),
@@ -114,16 +115,16 @@ impl Service {
 }
 
 /// Only orders for the disk that the node has now are carried out.
-pub(super) fn for_this_disk(identity: &Identity, store: u128) -> Result<(), Unanswered> {
+pub(super) fn for_this_disk(identity: &Identity, store: u128) -> Result<(), Rejection> {
     if store == identity.store {
         return Ok(());
     }
-    Err(Unanswered::new(RefusalCode::Forbidden, "this node is registered with a different disk"))
+    Err(Rejection::new(RefusalCode::Forbidden, "this node is registered with a different disk"))
 }
 
-pub(super) fn from_a_node(caller: &Caller) -> Result<(), Unanswered> {
-    if caller.roles.contains(Role::Node) {
+pub(super) fn from_a_node(session: &Session) -> Result<(), Rejection> {
+    if session.principal.is_node {
         return Ok(());
     }
-    Err(Unanswered::new(RefusalCode::Forbidden, "this request requires a node certificate"))
+    Err(Rejection::new(RefusalCode::Forbidden, "this request requires a node certificate"))
 }

@@ -2,32 +2,37 @@
 //! first cores of nodes that `cluster.metadata` names. Look-ups of requests are answered by those that it names or, if it
 //! names none, by those that hold the catalogue. Every core says who they are.
 
-use super::answers::{Unanswered, malformed, reply};
-use super::{CATALOGUE_GENERATION, Caller, CorePartition, CoreShard, Service};
-use crate::config::address_of;
-use crate::lookups::{self, CoreKeeper};
-use crate::sources::{Here, Others};
+use crate::lookups;
+use crate::response::{Rejection, malformed, reply};
+use crate::rpc::{LocalShard, MapClient};
+use crate::service::{CATALOGUE_GENERATION, Service};
+use crate::session::Session;
+use crate::transport::host_port;
 use bytes::Bytes;
-use evenkeel_host::Runtime;
+use evenkeel_control::metadata::Keeper;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{NodeId, PartitionId, Place, ShardId};
-use evenkeel_process::config::in_url;
-use evenkeel_quic::Role;
+use evenkeel_partition::{Partition, Shard};
 use evenkeel_wire::message::{AskLed, AskMetadata, MetadataServer, MetadataState};
 use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::collections::HashMap;
 use std::rc::Rc;
 
 /// The member of the catalogue on this core, unless another one has taken its place.
-fn catalogue(shard: &CoreShard) -> Option<Rc<CorePartition>> {
+fn catalogue<D: Disk, R: Runtime>(shard: &Shard<D, R>) -> Option<Rc<Partition<D, R>>> {
     let here = shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
     here.filter(|member| !member.is_removed())
 }
 
-impl Service {
+impl<D: Disk, R: Runtime> Service<D, R> {
     /// Begins to keep a map of all partitions if somebody may ask this core for it, and ends that when nobody may.
     pub fn start_keeper(&self) {
-        let (holds, listed) = (catalogue(&self.shard).is_some(), self.identity.live.metadata());
-        let own = self.identity.nodes.get(self.identity.place.node).map(|node| address_of(&node));
+        let (holds, listed) = (catalogue(&self.shard).is_some(), self.node.settings.metadata());
+        let own = self
+            .identity
+            .nodes
+            .get(self.identity.place.node)
+            .map(|node| host_port(&node.host, node.port_base));
         let is_first = self.identity.place.shard == ShardId(0);
         let is_listed = is_first && own.is_some_and(|own| listed.contains(&own));
         self.answers_look_ups.set(if listed.is_empty() { holds } else { is_listed });
@@ -39,9 +44,9 @@ impl Service {
             return self.close_keeper();
         }
         let (nodes, shard) = (self.identity.nodes.clone(), self.shard.clone());
-        let here = Here { own: self.identity.place, shard: shard.clone(), led: self.led.clone() };
-        let others = Others::new(self.peers.clone(), nodes.clone(), Some(here));
-        let keeper = Rc::new(CoreKeeper::new(self.runtime, Rc::new(others), nodes));
+        let here = LocalShard { own: self.identity.place, shard: shard.clone(), led: self.node.led.clone() };
+        let others = MapClient::new(self.transport.clone(), nodes.clone(), Some(here));
+        let keeper = Rc::new(Keeper::new(self.runtime.clone(), Rc::new(others), nodes));
         self.keeper.replace(Some(keeper.clone()));
         let keeping = self.keeping.clone();
         self.runtime.spawn(async move {
@@ -68,40 +73,36 @@ impl Service {
         self.answers_look_ups() && self.keeper().is_some_and(|keeper| !keeper.is_whole())
     }
 
-    /// Whether a map is still being kept, maybe for the last time.
-    pub fn keeps_map(&self) -> bool {
-        Rc::strong_count(&self.keeping) > 1
-    }
-
-    fn keeper(&self) -> Option<Rc<CoreKeeper>> {
+    /// The keeper of the partition map, if this shard has one.
+    pub fn keeper(&self) -> Option<Rc<Keeper<R>>> {
         self.keeper.borrow().clone()
     }
 
-    pub(super) async fn look_ups(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn look_ups(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         // Nodes look up little, and whoever holds the catalogue knows.
-        let may_ask = self.answers_look_ups() || caller.roles.contains(Role::Node);
+        let may_ask = self.answers_look_ups() || session.principal.is_node;
         let keeper = self.keeper().filter(|_| may_ask).ok_or_else(|| {
             let message = "this core is not a metadata server; use another server";
-            Unanswered::new(RefusalCode::Unsupported, message)
+            Rejection::new(RefusalCode::Unsupported, message)
         })?;
-        lookups::look_up(self.runtime, &keeper, frame, &self.counts.look_ups).await
+        lookups::look_up(&self.runtime, &keeper, frame, &self.counts.look_ups).await
     }
 
-    pub(super) async fn compare_maps(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn compare_maps(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let keeper = self.keeper().ok_or_else(|| {
             let message = "this core has no partition map; use a catalogue node";
-            Unanswered::new(RefusalCode::Unsupported, message)
+            Rejection::new(RefusalCode::Unsupported, message)
         })?;
         lookups::compare(&keeper, frame).await
     }
 
     /// The groups that all cores of this node lead. Any of them may be asked.
-    pub(super) fn led_groups(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn led_groups(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = AskLed::from(decode::<AskLed>(frame).map_err(malformed)?);
-        Ok(reply(&frame.header, &self.led.answer(asked, |_| false)))
+        Ok(reply(&frame.header, &self.node.led.answer(asked, |mistake| self.runtime.errs(mistake))))
     }
 
-    pub(super) fn metadata_state(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn metadata_state(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<AskMetadata>(frame).map_err(malformed)?;
         let map = self.keeper().map_or_else(MetadataState::default, |keeper| lookups::describe(&keeper));
         let state = MetadataState {
@@ -116,16 +117,16 @@ impl Service {
 
     /// Where requests may look up.
     fn metadata_servers(&self) -> Vec<MetadataServer> {
-        let (listed, nodes) = (self.identity.live.metadata(), &self.identity.nodes);
+        let (listed, nodes) = (self.node.settings.metadata(), &self.identity.nodes);
         if listed.is_empty() {
             let server = |place: Place| {
                 let (host, port) = nodes.address(place)?;
-                Some(MetadataServer { address: format!("{}:{port}", in_url(&host)), place: Some(place) })
+                Some(MetadataServer { address: host_port(&host, port), place: Some(place) })
             };
             return self.catalogue().into_iter().filter_map(server).collect();
         }
         let nodes: HashMap<String, NodeId> =
-            nodes.all().iter().map(|node| (address_of(node), node.id)).collect();
+            nodes.all().iter().map(|node| (host_port(&node.host, node.port_base), node.id)).collect();
         let server = |address: &String| {
             let place = nodes.get(address).map(|&node| Place { node, shard: ShardId(0) });
             MetadataServer { address: address.clone(), place }

@@ -1,26 +1,26 @@
 //! Shares of the throughput of tables. They are given out beside the leader of the catalogue, because everybody knows the
 //! way there; a new leader begins with a treasury that knows nothing.
 
-use super::answers::{Unanswered, malformed, reply};
-use super::{CATALOGUE_GENERATION, Caller, Service};
+use crate::response::{Rejection, malformed, reply};
+use crate::service::{CATALOGUE_GENERATION, Service};
+use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_admission::Treasury;
-use evenkeel_host::Runtime;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
-use evenkeel_quic::Role;
 use evenkeel_wire::message::{TableUse, TakeShares};
 use evenkeel_wire::{Frame, RefusalCode, decode};
 
-impl Service {
-    pub(super) fn take_shares(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
-        if !caller.roles.contains(Role::Router) && !caller.roles.contains(Role::Node) {
+impl<D: Disk, R: Runtime> Service<D, R> {
+    pub(super) fn take_shares(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        if !session.principal.is_router && !session.principal.is_node {
             let text = "throughput quota requests require a router or node certificate";
-            return Err(Unanswered::new(RefusalCode::Forbidden, text));
+            return Err(Rejection::new(RefusalCode::Forbidden, text));
         }
         let asked = TakeShares::from(decode::<TakeShares>(frame).map_err(malformed)?);
         let catalogue = self.partition(PartitionId::CATALOGUE, CATALOGUE_GENERATION)?;
         let Some(reign) = catalogue.reign().filter(|_| catalogue.serves()) else {
-            return Err(Unanswered::Elsewhere(Box::new(catalogue.redirect())));
+            return Err(Rejection::Elsewhere(Box::new(catalogue.redirect())));
         };
         let now_us = self.runtime.now_ns() / 1000;
         let (known, treasury) = &mut *self.treasury.borrow_mut();

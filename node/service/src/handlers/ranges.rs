@@ -1,18 +1,21 @@
 //! Pages of ranges. If the partition was split, its halves are read one after the other: so whoever does not know of
 //! that yet still sees one partition.
 
-use super::answers::{Unanswered, bad_program, malformed, reply};
 use super::items::leader_patience;
-use super::{Caller, CorePartition, Service};
-use crate::heirs;
+use crate::forwarding;
 use crate::limits::{PAGE_GOES_ON_BYTES_MAX, PAGE_ITEMS_MAX};
+use crate::mistakes::RANGE_ENDS_AT_SPLIT;
+use crate::response::{Rejection, bad_program, malformed, reply};
+use crate::service::Service;
+use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_admission::Way;
 use evenkeel_expression::ConditionView;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::units::read_units;
 use evenkeel_model::{Generation, PartitionId};
-use evenkeel_partition::{Page, RangeRequest, ReadError};
+use evenkeel_partition::{Page, Partition, RangeRequest, ReadError};
 use evenkeel_wire::message::{self, ArchivedRange, Range, Row};
 use evenkeel_wire::{Frame, FrameHeader, RefusalCode, decode};
 use std::rc::Rc;
@@ -25,24 +28,24 @@ struct Span<'a> {
     page: Option<Page>,
 }
 
-impl Service {
-    pub(super) async fn range(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+impl<D: Disk, R: Runtime> Service<D, R> {
+    pub(super) async fn range(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let range = decode::<Range>(frame).map_err(malformed)?;
-        let read = async |owner: &CorePartition, request: RangeRequest<'_>| match range.consistent {
+        let read = async |owner: &Partition<D, R>, request: RangeRequest<'_>| match range.consistent {
             true => owner.range(request).await,
             false => owner.range_eventual(request).await,
         };
-        self.span(caller, &frame.header, range, read).await
+        self.span(session, &frame.header, range, read).await
     }
 
     /// Reads a range from one partition after the other.
     pub(super) async fn span(
         &self,
-        caller: &Caller,
+        session: &Session,
         header: &FrameHeader,
         range: &ArchivedRange<'_>,
-        read: impl AsyncFn(&CorePartition, RangeRequest<'_>) -> Result<Page, ReadError>,
-    ) -> Result<Bytes, Unanswered> {
+        read: impl AsyncFn(&Partition<D, R>, RangeRequest<'_>) -> Result<Page, ReadError>,
+    ) -> Result<Bytes, Rejection> {
         let (id, generation) = ((&range.partition).into(), (&range.generation).into());
         self.counts.items_wanted(id);
         let of_leader = range.consistent;
@@ -50,15 +53,17 @@ impl Service {
         let mut span = Span { request: range_request(range)?, page: None };
         let mut next = self.owners(id, generation, &span.request)?;
         let first = next.last().expect("there is one, or an error");
-        let bill = self.admit(caller, first, Way::Read, read_units(0, of_leader)).await?;
+        let bill = self.admit(session, first, Way::Read, read_units(0, of_leader)).await?;
         while let Some(owner) = next.pop() {
             let Some(rest) = span.rest() else {
-                span.end_early();
+                if !self.runtime.errs(RANGE_ENDS_AT_SPLIT) {
+                    span.end_early();
+                }
                 break;
             };
-            let ask = async |owner: &CorePartition| read(owner, rest.clone()).await;
+            let ask = async |owner: &Partition<D, R>| read(owner, rest.clone()).await;
             let found = self.ask(&owner, patience, ask).await;
-            let added = match found.map_err(|unanswered| self.name_owner(caller, &owner, unanswered)) {
+            let added = match found.map_err(|rejection| self.name_owner(session, &owner, rejection)) {
                 Ok(Some(page)) => {
                     span.add(page);
                     Ok(())
@@ -89,8 +94,9 @@ impl Service {
         id: PartitionId,
         generation: Generation,
         request: &RangeRequest<'_>,
-    ) -> Result<Vec<Rc<CorePartition>>, Unanswered> {
-        let owners = heirs::owners(&self.shard, id, generation, request.lower, request.upper);
+    ) -> Result<Vec<Rc<Partition<D, R>>>, Rejection> {
+        let owners =
+            forwarding::owners(&self.shard, &self.runtime, id, generation, request.lower, request.upper);
         let mut owners = owners.ok_or_else(|| self.missing(id, generation))?;
         if !request.reverse {
             owners.reverse();
@@ -134,7 +140,7 @@ impl<'a> Span<'a> {
     ///
     /// # Errors
     /// There is nothing behind which the sender could go on.
-    fn stop_at(&mut self, error: Unanswered) -> Result<(), Unanswered> {
+    fn stop_at(&mut self, error: Rejection) -> Result<(), Rejection> {
         match &self.page {
             Some(page) if error.is_elsewhere() && page.last.is_some() => {
                 self.end_early();
@@ -144,7 +150,7 @@ impl<'a> Span<'a> {
             Some(_) if error.is_elsewhere() => {
                 let text =
                     "the partition was split and the range now spans several partitions; look it up again";
-                Err(Unanswered::new(RefusalCode::WrongPartition, text))
+                Err(Rejection::new(RefusalCode::WrongPartition, text))
             }
             _ => Err(error),
         }
@@ -162,7 +168,7 @@ fn answer(page: &Page) -> message::Page<'_> {
     }
 }
 
-fn range_request<'a>(range: &'a ArchivedRange<'_>) -> Result<RangeRequest<'a>, Unanswered> {
+fn range_request<'a>(range: &'a ArchivedRange<'_>) -> Result<RangeRequest<'a>, Rejection> {
     let filter = range.filter.as_ref().map(|filter| ConditionView::check(filter));
     Ok(RangeRequest {
         lower: &range.lower,
@@ -236,14 +242,14 @@ mod tests {
 
     #[test]
     fn a_page_ends_before_a_partition_that_is_elsewhere_if_the_sender_can_go_on_from_there() {
-        let elsewhere = || Unanswered::new(RefusalCode::WrongPartition, "it has moved");
+        let elsewhere = || Rejection::new(RefusalCode::WrongPartition, "it has moved");
         let mut some = span(9, 100);
         some.add(page(2, 7, false));
         assert!(some.stop_at(elsewhere()).is_ok() && some.page.as_ref().unwrap().more);
-        assert!(some.stop_at(Unanswered::new(RefusalCode::Damaged, "a bad page")).is_err());
-        let text = |error: Unanswered| match error {
-            Unanswered::Refusal(refusal) => refusal.message,
-            Unanswered::Elsewhere(_) | Unanswered::Owner(_) => panic!("a refusal is expected"),
+        assert!(some.stop_at(Rejection::new(RefusalCode::Damaged, "a bad page")).is_err());
+        let text = |error: Rejection| match error {
+            Rejection::Refusal(refusal) => refusal.message,
+            Rejection::Elsewhere(_) | Rejection::Owner(_) => panic!("a refusal is expected"),
         };
         let mut none = span(9, 100);
         assert_eq!(text(none.stop_at(elsewhere()).unwrap_err()), "it has moved");

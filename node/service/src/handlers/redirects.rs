@@ -1,36 +1,38 @@
 //! The way to whoever can answer a request for items: where the members of the partition are that owns the key now, and who
 //! leads it. With that a client also learns of a split that it has missed.
 
-use super::answers::Unanswered;
-use super::{Caller, CorePartition, Service};
+use crate::response::Rejection;
+use crate::service::Service;
+use crate::session::Session;
 use evenkeel_control::Nodes;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Ballot, MemberKind, PartitionId, Place, Seat};
-use evenkeel_partition::Redirect;
+use evenkeel_partition::{Partition, Redirect};
 use evenkeel_wire::frame::OWNERS_TOLD_FROM;
 use evenkeel_wire::message::{LookUpAnswer, LookedUp, NodeAddress, Whereabouts, Word};
 use std::borrow::Cow;
 
-impl Service {
+impl<D: Disk, R: Runtime> Service<D, R> {
     /// Has an answer that sends a client to another member say where that one is, if the client understands it and this
     /// member knows.
     pub(super) fn name_owner(
         &self,
-        caller: &Caller,
-        owner: &CorePartition,
-        unanswered: Unanswered,
-    ) -> Unanswered {
-        let is_understood = caller.version.get() >= OWNERS_TOLD_FROM;
-        if !matches!(unanswered, Unanswered::Elsewhere(_)) || !is_understood {
-            return unanswered;
+        session: &Session,
+        owner: &Partition<D, R>,
+        rejection: Rejection,
+    ) -> Rejection {
+        let is_understood = session.version.get() >= OWNERS_TOLD_FROM;
+        if !matches!(rejection, Rejection::Elsewhere(_)) || !is_understood {
+            return rejection;
         }
         // Both are as of now: the ballot is that of the leader.
         let (redirect, ballot) = (owner.redirect(), owner.report().ballot);
         match whereabouts(owner.row(), &redirect, ballot) {
             Some(route) if redirect.leader != Some(owner.member()) => {
-                Unanswered::Owner(Box::new(told(route, &self.identity.nodes)))
+                Rejection::Owner(Box::new(told(route, &self.identity.nodes)))
             }
-            _ => unanswered,
+            _ => rejection,
         }
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! A write is watched from beside it, by the steps of its group. So requests that nobody follows pay nothing.
 
-use super::answers::{Unanswered, malformed, reply};
-use super::{Caller, CorePartition, Service};
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_host::Runtime;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId, Place, Slot};
-use evenkeel_partition::Progress;
+use evenkeel_partition::{Partition, Progress};
 use evenkeel_wire::frame::{open, open_whole};
 use evenkeel_wire::message::{
     AskSlowest, Delete, Done, FindTrace, KeepTrace, Put, Slowest, TracePart, TraceParts, TraceStep, Traced,
@@ -25,17 +26,17 @@ const STATES_MAX: usize = 4096;
 /// The states of a group, each with the time at which it was seen first.
 type Seen = Vec<(u64, Progress)>;
 
-impl Service {
+impl<D: Disk, R: Runtime> Service<D, R> {
     /// Carries out a request that is followed.
-    pub(super) async fn traced(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn traced(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let traced = decode::<Traced>(frame).map_err(malformed)?;
         let request = open_whole(frame.body.slice_ref(&traced.frame))
-            .map_err(|error| Unanswered::new(RefusalCode::Invalid, error.to_string()))?;
+            .map_err(|error| Rejection::new(RefusalCode::Invalid, error.to_string()))?;
         let (began_us, began_ns) = (self.runtime.wall_ns() / 1000, self.runtime.now_ns());
         let reads_before = self.shard.cache_counts().device_reads;
         let (answer, seen) = match self.written(&request) {
-            Some(partition) => self.follow(self.carry_out(caller, &request), &partition).await,
-            None => (self.carry_out(caller, &request).await, Vec::new()),
+            Some(partition) => self.follow(self.carry_out(session, &request), &partition).await,
+            None => (self.carry_out(session, &request).await, Vec::new()),
         };
         let mut steps = vec![TraceStep { after_ns: 0, what: "request received".to_owned() }];
         if let Some(slot) = answer.as_ref().ok().and_then(written_slot) {
@@ -50,27 +51,27 @@ impl Service {
         steps.push(TraceStep { after_ns, what: outcome(&answer) });
         let Place { node, shard } = self.identity.place;
         let place = format!("node {node}, shard {shard}");
-        self.traces.keep(&traced.id, TracePart { place, is_origin: false, began_us, steps });
+        self.node.traces.keep(&traced.id, TracePart { place, is_origin: false, began_us, steps });
         answer
     }
 
-    async fn carry_out(&self, caller: &Caller, request: &Frame) -> Result<Bytes, Unanswered> {
+    async fn carry_out(&self, session: &Session, request: &Frame) -> Result<Bytes, Rejection> {
         match Kind::from_number(request.header.kind) {
-            Some(Kind::Get) => self.get(caller, request).await,
-            Some(Kind::Put) => self.put(caller, request).await,
-            Some(Kind::Delete) => self.delete(caller, request).await,
-            Some(Kind::Update) => self.update(caller, request).await,
-            Some(Kind::Range) => self.range(caller, request).await,
-            Some(Kind::RangeOfIndex) => self.range_of_index(caller, request).await,
-            Some(Kind::Prepare) => self.prepare(caller, request).await,
-            Some(Kind::Finish) => self.finish(caller, request).await,
-            Some(Kind::GetTogether) => self.get_together(caller, request).await,
-            _ => Err(Unanswered::new(RefusalCode::Unsupported, "only item requests can be traced")),
+            Some(Kind::Get) => self.get(session, request).await,
+            Some(Kind::Put) => self.put(session, request).await,
+            Some(Kind::Delete) => self.delete(session, request).await,
+            Some(Kind::Update) => self.update(session, request).await,
+            Some(Kind::Range) => self.range(session, request).await,
+            Some(Kind::RangeOfIndex) => self.range_of_index(session, request).await,
+            Some(Kind::Prepare) => self.prepare(session, request).await,
+            Some(Kind::Finish) => self.finish(session, request).await,
+            Some(Kind::GetTogether) => self.get_together(session, request).await,
+            _ => Err(Rejection::new(RefusalCode::Unsupported, "only item requests can be traced")),
         }
     }
 
     /// The partition that a request writes to, if it is a write and the partition is here.
-    fn written(&self, request: &Frame) -> Option<Rc<CorePartition>> {
+    fn written(&self, request: &Frame) -> Option<Rc<Partition<D, R>>> {
         let (partition, generation) = match Kind::from_number(request.header.kind)? {
             Kind::Put => decode::<Put>(request).ok().map(|put| (&put.partition, &put.generation))?,
             Kind::Delete => {
@@ -85,7 +86,7 @@ impl Service {
     }
 
     /// Waits for an answer, and notes each state that the group of a partition enters meanwhile.
-    async fn follow<T>(&self, asking: impl Future<Output = T>, partition: &CorePartition) -> (T, Seen) {
+    async fn follow<T>(&self, asking: impl Future<Output = T>, partition: &Partition<D, R>) -> (T, Seen) {
         let mut asking = pin!(asking);
         let mut seen = vec![(self.runtime.now_ns(), partition.progress())];
         while seen.len() < STATES_MAX {
@@ -107,24 +108,24 @@ impl Service {
     }
 
     /// Keeps what another process has noted.
-    pub(super) fn keep_trace(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn keep_trace(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let keep = decode::<KeepTrace>(frame).map_err(malformed)?;
-        match self.traces.keep(&keep.id, (&keep.part).into()) {
+        match self.node.traces.keep(&keep.id, (&keep.part).into()) {
             true => Ok(reply(&frame.header, &Done {})),
-            false => Err(Unanswered::new(RefusalCode::Invalid, "the trace span is too large")),
+            false => Err(Rejection::new(RefusalCode::Invalid, "the trace span is too large")),
         }
     }
 
     /// What this node has kept of a request.
-    pub(super) fn find_trace(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn find_trace(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let find = decode::<FindTrace>(frame).map_err(malformed)?;
-        Ok(reply(&frame.header, &TraceParts { parts: self.traces.find(&find.id) }))
+        Ok(reply(&frame.header, &TraceParts { parts: self.node.traces.find(&find.id) }))
     }
 
     /// The slowest requests of which this node has kept what their origin noted.
-    pub(super) fn slowest(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) fn slowest(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let count: u32 = decode::<AskSlowest>(frame).map_err(malformed)?.count.into();
-        Ok(reply(&frame.header, &Slowest { requests: self.traces.slowest(count as usize) }))
+        Ok(reply(&frame.header, &Slowest { requests: self.node.traces.slowest(count as usize) }))
     }
 }
 
@@ -160,11 +161,11 @@ fn steps_of(slot: Slot, seen: &[(u64, Progress)], began_ns: u64) -> Vec<TraceSte
 }
 
 /// The answer in words.
-fn outcome(answer: &Result<Bytes, Unanswered>) -> String {
+fn outcome(answer: &Result<Bytes, Rejection>) -> String {
     match answer {
         Ok(frame) => format!("response sent, {} bytes", frame.len()),
-        Err(Unanswered::Refusal(refusal)) => format!("refused: {}", refusal.message),
-        Err(Unanswered::Elsewhere(_) | Unanswered::Owner(_)) => "redirected to the leader".to_owned(),
+        Err(Rejection::Refusal(refusal)) => format!("refused: {}", refusal.message),
+        Err(Rejection::Elsewhere(_) | Rejection::Owner(_)) => "redirected to the leader".to_owned(),
     }
 }
 

@@ -2,16 +2,19 @@
 //!
 //! A transaction costs twice what its items would cost alone. All of that is paid when they are prepared; to finish is free.
 
-use super::answers::{Unanswered, malformed, reply};
 use super::items::Asked;
-use super::{Caller, CorePartition, Service};
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_admission::Way;
 use evenkeel_changes::transacting;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Units;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::TRANSACTION_ITEMS_MAX;
 use evenkeel_model::units::{read_units, write_units};
+use evenkeel_partition::Partition;
 use evenkeel_wire::message::{Done, Finish, GetTogether, Prepare};
 use evenkeel_wire::{Frame, RefusalCode, decode};
 
@@ -20,17 +23,17 @@ fn twice(units: impl Iterator<Item = Units>) -> Units {
     units + units
 }
 
-impl Service {
-    pub(super) async fn prepare(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+impl<D: Disk, R: Runtime> Service<D, R> {
+    pub(super) async fn prepare(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let prepare = decode::<Prepare>(frame).map_err(malformed)?;
         let key = transacting::first_key(prepare)?;
         let asked = Asked::new(&frame.header, &prepare.partition, &prepare.generation, key);
         self.counts.items_wanted((&prepare.partition).into());
         let owner = self.owner(&asked)?;
         let least = twice(prepare.actions.iter().map(|_| write_units(0)));
-        let bill = self.admit(caller, &owner, Way::Write, least).await?;
-        let ask = async |owner: &CorePartition| transacting::prepare_in(owner, prepare).await;
-        let outcome = self.ask_owner(caller, &asked, owner, ask).await?;
+        let bill = self.admit(session, &owner, Way::Write, least).await?;
+        let ask = async |owner: &Partition<D, R>| transacting::prepare_in(owner, prepare).await;
+        let outcome = self.ask_owner(session, &asked, owner, ask).await?;
         let sizes = outcome.sizes();
         // Without any it was paid for before.
         if let Some(bill) = bill.filter(|_| !sizes.is_empty()) {
@@ -39,29 +42,29 @@ impl Service {
         Ok(reply(&frame.header, &outcome.answer()))
     }
 
-    pub(super) async fn finish(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn finish(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let finish = Finish::from(decode::<Finish>(frame).map_err(malformed)?);
         let asked = Asked::new(&frame.header, finish.partition, finish.generation, finish.key);
         let owner = self.owner(&asked)?;
-        let ask = async |owner: &CorePartition| transacting::finish_in(owner, &finish).await;
-        self.ask_owner(caller, &asked, owner, ask).await?;
+        let ask = async |owner: &Partition<D, R>| transacting::finish_in(owner, &finish).await;
+        self.ask_owner(session, &asked, owner, ask).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) async fn get_together(&self, caller: &Caller, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn get_together(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let wanted = decode::<GetTogether>(frame).map_err(malformed)?;
         if wanted.keys.len() > TRANSACTION_ITEMS_MAX {
             let message = format!("a transaction can read at most {TRANSACTION_ITEMS_MAX} items");
-            return Err(Unanswered::new(RefusalCode::Invalid, message));
+            return Err(Rejection::new(RefusalCode::Invalid, message));
         }
         let key = wanted.keys.first().map(|key| &key[..]).unwrap_or_default();
         let asked = Asked::new(&frame.header, &wanted.partition, &wanted.generation, key);
         self.counts.items_wanted((&wanted.partition).into());
         let owner = self.owner(&asked)?;
         let least = twice(wanted.keys.iter().map(|_| read_units(0, true)));
-        let bill = self.admit(caller, &owner, Way::Read, least).await?;
-        let ask = async |owner: &CorePartition| transacting::get_together_in(owner, wanted).await;
-        let together = self.ask_owner(caller, &asked, owner, ask).await?;
+        let bill = self.admit(session, &owner, Way::Read, least).await?;
+        let ask = async |owner: &Partition<D, R>| transacting::get_together_in(owner, wanted).await;
+        let together = self.ask_owner(session, &asked, owner, ask).await?;
         if let Some(bill) = bill {
             let sizes = together.items.iter().map(|(_, item)| item.as_deref().map_or(0, stored_item_bytes));
             bill.pay(key, twice(sizes.map(|bytes| read_units(bytes, true))));

@@ -1,9 +1,9 @@
 //! What this program speaks, and in which version its log is written, for operators who upgrade a cluster node by node.
 
-use super::Service;
-use super::answers::{Unanswered, malformed, reply};
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
 use bytes::Bytes;
-use evenkeel_host::Runtime;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_storage::{AdoptError, Refused};
 use evenkeel_wire::message::{AdoptFormats, AskVersions, Done, Versions};
 use evenkeel_wire::{Frame, RefusalCode, decode};
@@ -12,14 +12,14 @@ use std::time::Duration;
 /// Pause before the log is asked again whether it has a file for its next segment.
 const AGAIN_AFTER: Duration = Duration::from_millis(5);
 
-impl Service {
-    pub(super) fn versions(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+impl<D: Disk, R: Runtime> Service<D, R> {
+    pub(super) fn versions(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<AskVersions>(frame).map_err(malformed)?;
         Ok(reply(&frame.header, &Versions::own(self.shard.log_version())))
     }
 
     /// Has the log go on in the latest version, and then lets the other cores know.
-    pub(super) async fn adopt_formats(&self, frame: &Frame) -> Result<Bytes, Unanswered> {
+    pub(super) async fn adopt_formats(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<AdoptFormats>(frame).map_err(malformed)?;
         let adopting = async {
             loop {
@@ -36,9 +36,9 @@ impl Service {
                 AdoptError::Refused(_) => RefusalCode::Overloaded,
                 AdoptError::Log(_) => RefusalCode::Failed,
             };
-            Unanswered::new(code, format!("cannot switch to the latest log format yet: {error}"))
+            Rejection::new(code, format!("cannot switch to the latest log format yet: {error}"))
         })?;
-        self.links.write_log_in(self.shard.log_version());
+        self.transport.announce_log_version(self.shard.log_version());
         Ok(reply(&frame.header, &Done {}))
     }
 }

@@ -4,7 +4,7 @@
 //! read last is good enough for buckets that hold a second. While requests are rarer than its looks, as those of canaries
 //! are, the timer would cost more than they do. Then each looks by itself, and the core has time to spare.
 
-use crate::rooms::Rooms;
+use crate::headroom::NodeHeadroom;
 use evenkeel_admission::{Lateness, Room};
 use evenkeel_host::Runtime;
 use std::cell::Cell;
@@ -19,12 +19,12 @@ const LOOKS: u32 = 50;
 const ROUND_US: u64 = LOOK_EVERY.as_micros() as u64 * LOOKS as u64;
 
 /// What a core knows of its time.
-pub struct Watch<R> {
+pub struct LoadMonitor<R> {
     runtime: R,
     now_us: Cell<u64>,
     lateness: Cell<Lateness>,
     /// The cores of the node, and which of them this one is.
-    rooms: Arc<Rooms>,
+    rooms: Arc<NodeHeadroom>,
     core: usize,
     room: Cell<Room>,
     is_running: Cell<bool>,
@@ -34,13 +34,23 @@ pub struct Watch<R> {
     round_from_us: Cell<u64>,
 }
 
-impl<R: Runtime> Watch<R> {
+impl<R: Runtime> LoadMonitor<R> {
     /// Its timer does not run yet.
-    pub fn new(runtime: R, rooms: Arc<Rooms>, core: usize) -> Rc<Watch<R>> {
+    pub fn new(runtime: R, rooms: Arc<NodeHeadroom>, core: usize) -> Rc<LoadMonitor<R>> {
         let now_us = Cell::new(runtime.now_ns() / 1000);
         let lateness = Cell::new(Lateness::new(now_us.get()));
         let (room, is_running, asked, round_from_us) = Default::default();
-        Rc::new(Watch { runtime, now_us, lateness, rooms, core, room, is_running, asked, round_from_us })
+        Rc::new(LoadMonitor {
+            runtime,
+            now_us,
+            lateness,
+            rooms,
+            core,
+            room,
+            is_running,
+            asked,
+            round_from_us,
+        })
     }
 
     /// Microseconds of a clock that never goes back, as of 20 ms ago at most.
@@ -116,8 +126,8 @@ mod tests {
     #[test]
     fn it_runs_while_many_ask_for_the_time() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
-        let rooms = Arc::new(Rooms::new(2));
-        let watch = Watch::new(runtime.clone(), rooms.clone(), 0);
+        let rooms = Arc::new(NodeHeadroom::new(2));
+        let watch = LoadMonitor::new(runtime.clone(), rooms.clone(), 0);
         let ask_often = || (0..LOOKS).for_each(|_| watch.wake());
         runtime.pass(&disk, Duration::from_secs(5));
         assert!(!watch.is_running.get(), "nobody has asked");
@@ -140,8 +150,8 @@ mod tests {
     #[test]
     fn rare_requests_look_at_the_clock_themselves_and_start_no_timer() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
-        let rooms = Arc::new(Rooms::new(2));
-        let watch = Watch::new(runtime.clone(), rooms.clone(), 0);
+        let rooms = Arc::new(NodeHeadroom::new(2));
+        let watch = LoadMonitor::new(runtime.clone(), rooms.clone(), 0);
         for request in 1..=200 {
             runtime.pass(&disk, Duration::from_millis(25));
             assert_eq!((watch.now_us(), watch.is_running.get()), (request * 25_000, false));

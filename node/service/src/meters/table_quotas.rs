@@ -2,7 +2,7 @@
 //! share of its own.
 
 use super::Throttled;
-use super::watch::Watch;
+use super::load_monitor::LoadMonitor;
 use evenkeel_admission::{Purse, Way};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::PartitionSettings;
@@ -24,7 +24,7 @@ const TABLES_COUNTED_MAX: usize = 1000;
 pub const OTHER_TABLES: TableId = TableId(u64::MAX);
 
 /// What native clients use, and may use.
-pub struct Natives {
+pub struct TableQuotas {
     purse: RefCell<Purse>,
     waiting: Cell<usize>,
     used: RefCell<HashMap<TableId, Usage>>,
@@ -32,7 +32,7 @@ pub struct Natives {
 
 /// What was taken of a table's share. If the cost of the request is never told, that is given back.
 pub struct Share<'a> {
-    natives: &'a Natives,
+    natives: &'a TableQuotas,
     table: TableId,
     way: Way,
     /// Nothing if nobody has to take anything.
@@ -45,6 +45,7 @@ pub struct Share<'a> {
 pub struct Waiting<'a>(&'a Cell<usize>);
 
 impl Drop for Waiting<'_> {
+    #[inline]
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }
@@ -52,6 +53,7 @@ impl Drop for Waiting<'_> {
 
 impl Share<'_> {
     /// The request has cost so many units.
+    #[inline]
     pub fn pay(mut self, units: Units) {
         self.natives.count(self.table, self.way, units);
         if let Some(taken) = self.taken.take() {
@@ -61,6 +63,7 @@ impl Share<'_> {
 }
 
 impl Drop for Share<'_> {
+    #[inline]
     fn drop(&mut self) {
         if let Some(taken) = self.taken {
             self.natives.purse.borrow_mut().settle(self.table, self.way, -taken);
@@ -68,13 +71,18 @@ impl Drop for Share<'_> {
     }
 }
 
-impl Natives {
+impl TableQuotas {
     /// Nobody has used anything yet. `asker` is a number that nobody else has, drawn at random.
-    pub fn new(asker: u64) -> Natives {
-        Natives { purse: RefCell::new(Purse::new(asker)), waiting: Cell::default(), used: RefCell::default() }
+    pub fn new(asker: u64) -> TableQuotas {
+        TableQuotas {
+            purse: RefCell::new(Purse::new(asker)),
+            waiting: Cell::default(),
+            used: RefCell::default(),
+        }
     }
 
     /// Only counts what a request uses of a table.
+    #[inline]
     pub fn follow(&self, table: TableId, way: Way) -> Share<'_> {
         Share { natives: self, table, way, taken: None, turn: Duration::ZERO }
     }
@@ -88,7 +96,7 @@ impl Natives {
         (table, settings): (TableId, &PartitionSettings),
         way: Way,
         units: Units,
-        watch: &Rc<Watch<R>>,
+        watch: &Rc<LoadMonitor<R>>,
     ) -> Result<Share<'_>, Throttled> {
         let mut purse = self.purse.borrow_mut();
         let taken = purse.take(table, settings, way, units, watch.now_us());
@@ -141,7 +149,7 @@ impl Natives {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rooms::Rooms;
+    use crate::headroom::NodeHeadroom;
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
     use evenkeel_model::catalogue::{Rates, Throughput};
     use std::sync::Arc;
@@ -152,14 +160,14 @@ mod tests {
         Units::whole(units)
     }
 
-    fn watch(runtime: &TestRuntime) -> Rc<Watch<TestRuntime>> {
-        Watch::new(runtime.clone(), Arc::new(Rooms::new(1)), 0)
+    fn watch(runtime: &TestRuntime) -> Rc<LoadMonitor<TestRuntime>> {
+        LoadMonitor::new(runtime.clone(), Arc::new(NodeHeadroom::new(1)), 0)
     }
 
     #[test]
     fn requests_take_turns_for_some_milliseconds_and_are_refused_then() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
-        let (natives, watch) = (Natives::new(1), watch(&runtime));
+        let (natives, watch) = (TableQuotas::new(1), watch(&runtime));
         let throughput = Some(Throughput { read_units: 1, write_units: 1000 });
         let settings = PartitionSettings { version: 1, throughput, ..PartitionSettings::default() };
         let take = || natives.take((TABLE, &settings), Way::Write, Units::ONE, &watch);
@@ -185,7 +193,7 @@ mod tests {
 
     #[test]
     fn a_request_that_was_not_carried_out_takes_nothing() {
-        let (natives, watch) = (Natives::new(1), watch(&TestRuntime::new(1)));
+        let (natives, watch) = (TableQuotas::new(1), watch(&TestRuntime::new(1)));
         let on_demand_max = Rates { read_units: Some(10), write_units: None };
         let settings = PartitionSettings { version: 1, on_demand_max, ..PartitionSettings::default() };
         let take = |way| natives.take((TABLE, &settings), way, units(10), &watch);
@@ -198,7 +206,7 @@ mod tests {
 
     #[test]
     fn many_tables_are_counted_together() {
-        let natives = Natives::new(1);
+        let natives = TableQuotas::new(1);
         let tables = TABLES_COUNTED_MAX as u64 + 5;
         (0..tables).for_each(|table| natives.follow(TableId(table), Way::Read).pay(Units::ONE));
         let used: HashMap<TableId, Usage> = natives.used().into_iter().collect();

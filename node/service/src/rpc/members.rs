@@ -1,13 +1,15 @@
-//! The way to members on other shards: each order is a request, and so is each question.
+//! The control plane's RPC client for replicas on other shards.
 
-use crate::archiving::{CoreArchive, NoArchive};
-use crate::links::read_members;
-use crate::peers::Peers;
-use crate::service::{CATALOGUE_GENERATION, CoreShard};
+use crate::archive::{NoArchive, ShardArchive};
+use crate::membership::decode_members;
+use crate::service::CATALOGUE_GENERATION;
+use crate::transport::Transport;
 use evenkeel_archive::Unfinished;
 use evenkeel_control::{CallError, MemberState, Members, Nodes, Reply};
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::partition_key;
 use evenkeel_model::{PartitionId, Place};
+use evenkeel_partition::Shard;
 use evenkeel_paxos::MemberId;
 use evenkeel_wire::message::{
     ArchiveState, ArchiveUpTo, AskArchive, AskFeed, BeginWithContent, CreatePartition, DropPartition,
@@ -18,20 +20,20 @@ use evenkeel_wire::{DecodeError, Frame, Kind, Message, Refusal, RefusalCode, dec
 use std::rc::Rc;
 
 /// The shards of the cluster, as one of them reaches the others.
-pub struct Shards {
+pub struct MemberClient<D: Disk, R: Runtime> {
     /// The one that asks.
     pub own: Place,
     /// Its partitions.
-    pub shard: Rc<CoreShard>,
+    pub shard: Rc<Shard<D, R>>,
     /// Its connections.
-    pub peers: Rc<Peers>,
+    pub transport: Rc<dyn Transport>,
     /// Where all are.
     pub nodes: Rc<Nodes>,
     /// What the one that asks has of the archive.
-    pub archive: Rc<CoreArchive>,
+    pub archive: Rc<ShardArchive<D, R>>,
 }
 
-impl Shards {
+impl<D: Disk, R: Runtime> MemberClient<D, R> {
     /// Gives an order that is answered with [`Kind::Done`].
     async fn order<M: Message>(&self, place: Place, order: &M) -> Result<(), CallError> {
         self.result_of(place, order, Kind::Done).await.map(drop)
@@ -39,7 +41,7 @@ impl Shards {
 
     /// Gives an order, which is refused as overloaded while it is being carried out; yields the wanted answer.
     async fn result_of<M: Message>(&self, place: Place, order: &M, wanted: Kind) -> Result<Frame, CallError> {
-        let answer = self.peers.ask(place, order).await?;
+        let answer = self.transport.ask(place, order).await?;
         if answer.header.kind == wanted as u16 {
             return Ok(answer);
         }
@@ -63,19 +65,19 @@ impl Shards {
             return Ok(found.map(|stored| stored.to_vec()));
         }
         let get = Get { partition, generation, consistent: true, key: &key };
-        let answer = self.peers.call(holder, &get, Kind::Found).await?;
+        let answer = self.transport.call(holder, &get, Kind::Found).await?;
         let found = decode::<Found>(&answer).map_err(|error| refused(error.to_string()))?;
         Ok(found.item.as_ref().map(|stored| stored.to_vec()))
     }
 }
 
-impl Members for Shards {
+impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
     fn make_member<'a>(&'a self, at: Place, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
-        Box::pin(async move { self.peers.call(at, order, Kind::Done).await.map(drop) })
+        Box::pin(async move { self.transport.call(at, order, Kind::Done).await.map(drop) })
     }
 
     fn drop_member<'a>(&'a self, at: Place, order: &'a DropPartition) -> Reply<'a, ()> {
-        Box::pin(async move { self.peers.call(at, order, Kind::Done).await.map(drop) })
+        Box::pin(async move { self.transport.call(at, order, Kind::Done).await.map(drop) })
     }
 
     fn replace_member<'a>(&'a self, at: Place, order: &'a ReplaceMember) -> Reply<'a, ()> {
@@ -103,16 +105,16 @@ impl Members for Shards {
     }
 
     fn renew_settings<'a>(&'a self, at: Place, order: &'a RenewSettings) -> Reply<'a, ()> {
-        Box::pin(async move { self.peers.call(at, order, Kind::Done).await.map(drop) })
+        Box::pin(async move { self.transport.call(at, order, Kind::Done).await.map(drop) })
     }
 
     fn renew_duties<'a>(&'a self, at: Place, order: &'a RenewDuties<'a>) -> Reply<'a, ()> {
-        Box::pin(async move { self.peers.call(at, order, Kind::Done).await.map(drop) })
+        Box::pin(async move { self.transport.call(at, order, Kind::Done).await.map(drop) })
     }
 
     fn ask_feed<'a>(&'a self, at: Place, asked: &'a AskFeed) -> Reply<'a, FeedState> {
         Box::pin(async move {
-            let answer = self.peers.call(at, asked, Kind::FeedState).await?;
+            let answer = self.transport.call(at, asked, Kind::FeedState).await?;
             let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
             decode::<FeedState>(&answer).map(FeedState::from).map_err(malformed)
         })
@@ -120,7 +122,7 @@ impl Members for Shards {
 
     fn ask_member<'a>(&'a self, at: Place, question: &'a PartitionState) -> Reply<'a, Option<MemberState>> {
         Box::pin(async move {
-            let answer = self.peers.ask(at, question).await?;
+            let answer = self.transport.ask(at, question).await?;
             read_state(&answer).map_err(|message| CallError::Refused { place: at, message })
         })
     }
@@ -167,7 +169,7 @@ impl Members for Shards {
                 let archived = self.archive.told_state();
                 return archived.map_err(|none| none.at(at));
             }
-            let answer = self.peers.call(at, &AskArchive {}, Kind::ArchiveState).await?;
+            let answer = self.transport.call(at, &AskArchive {}, Kind::ArchiveState).await?;
             let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
             decode::<ArchiveState>(&answer).map(ArchiveState::from).map_err(malformed)
         })
@@ -188,7 +190,8 @@ fn read_state(answer: &Frame) -> Result<Option<MemberState>, String> {
     match Kind::from_number(answer.header.kind) {
         Some(Kind::ReplicaState) => {
             let state = decode::<ReplicaState>(answer).map_err(|error| error.to_string())?;
-            let members = read_members(&state.redirect.members).map_err(|error| error.to_string())?;
+            let members = decode_members(&state.redirect.members)
+                .ok_or("a message contains an invalid group membership")?;
             let (member, items) = (MemberId(state.member.into()), state.items.into());
             let timestamp = evenkeel_model::Timestamp(state.timestamp_ns.into());
             Ok(Some(MemberState { member, leased: state.leased, items, timestamp, members }))

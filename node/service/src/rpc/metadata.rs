@@ -1,67 +1,46 @@
-//! From where a map of all partitions is kept true: the maps of other cores, what nodes lead, and the leader of the
-//! catalogue.
+//! The RPC client that keeps a partition map current, from other maps, the nodes' leaders and the catalogue.
 
-use crate::peers::Peers;
-use crate::registration::leader;
-use crate::service::{CATALOGUE_GENERATION, CoreShard};
+use crate::rpc::{ask_in_turn, leader};
+use crate::service::CATALOGUE_GENERATION;
+use crate::transport::Transport;
 use evenkeel_control::metadata::{LedGroups, Sources};
 use evenkeel_control::{CallError, Nodes, Reply};
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Place, ShardId, Slot};
-use evenkeel_partition::{RangeRequest, ReadError};
+use evenkeel_partition::{RangeRequest, ReadError, Shard};
 use evenkeel_wire::message::{AskLed, CompareMaps, Led, MapsCompared, Page, Range, Redirect};
 use evenkeel_wire::{DecodeError, Kind, decode};
 use std::cell::Cell;
-use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
 /// The cluster as a core that keeps a map asks it.
-pub struct Others {
-    peers: Rc<Peers>,
+pub struct MapClient<D: Disk, R: Runtime> {
+    transport: Rc<dyn Transport>,
     nodes: Rc<Nodes>,
-    here: Option<Here>,
+    here: Option<LocalShard<D, R>>,
     /// Counts the nodes that were asked where the catalogue is.
     turn: Cell<usize>,
 }
 
 /// The core of a node that keeps a map.
-pub struct Here {
+pub struct LocalShard<D: Disk, R: Runtime> {
     /// Which one it is.
     pub own: Place,
     /// Its partitions.
-    pub shard: Rc<CoreShard>,
+    pub shard: Rc<Shard<D, R>>,
     /// The groups that its node leads.
     pub led: Arc<LedGroups>,
 }
 
-/// Asks one place after the other until one answers; yields which one, and its answer. Whoever is said to lead is asked
-/// next: that is what an error may name.
-pub async fn ask_in_turn<T, Asking: Future<Output = Result<T, Option<Place>>>>(
-    places: impl IntoIterator<Item = Place>,
-    ask: impl Fn(Place) -> Asking,
-) -> Option<(Place, T)> {
-    let (mut next, mut asked) = (VecDeque::from_iter(places), Vec::new());
-    while let Some(place) = next.pop_front() {
-        if asked.contains(&place) {
-            continue;
-        }
-        asked.push(place);
-        match ask(place).await {
-            Ok(answer) => return Some((place, answer)),
-            Err(leader) => leader.into_iter().for_each(|leader| next.push_front(leader)),
-        }
-    }
-    None
-}
-
-impl Sources for Others {
+impl<D: Disk, R: Runtime> Sources for MapClient<D, R> {
     fn compare<'a>(&'a self, at: Place, question: &'a CompareMaps) -> Reply<'a, MapsCompared> {
         Box::pin(async move {
             if self.here.as_ref().is_some_and(|here| here.own == at) {
                 let message = "cannot compare a partition map with itself".to_owned();
                 return Err(CallError::Refused { place: at, message });
             }
-            let answer = self.peers.call(at, question, Kind::MapsCompared).await?;
+            let answer = self.transport.call(at, question, Kind::MapsCompared).await?;
             decode::<MapsCompared>(&answer).map(MapsCompared::from).map_err(|error| malformed(at, &error))
         })
     }
@@ -71,7 +50,7 @@ impl Sources for Others {
             if let Some(here) = self.here.as_ref().filter(|here| here.own.node == at.node) {
                 return Ok(here.led.answer(question, |_| false));
             }
-            let answer = self.peers.call(at, &question, Kind::Led).await?;
+            let answer = self.transport.call(at, &question, Kind::Led).await?;
             decode::<Led>(&answer).map(Led::from).map_err(|error| malformed(at, &error))
         })
     }
@@ -89,11 +68,11 @@ impl Sources for Others {
     }
 }
 
-impl Others {
+impl<D: Disk, R: Runtime> MapClient<D, R> {
     /// The cluster over these connections. `here` is what need not be asked over one; a metadata server of its own has
     /// nothing.
-    pub fn new(peers: Rc<Peers>, nodes: Rc<Nodes>, here: Option<Here>) -> Others {
-        Others { peers, nodes, here, turn: Cell::new(0) }
+    pub fn new(transport: Rc<dyn Transport>, nodes: Rc<Nodes>, here: Option<LocalShard<D, R>>) -> Self {
+        MapClient { transport, nodes, here, turn: Cell::new(0) }
     }
 
     /// Up to where the catalogue is applied at its leader, if those that are known to hold it lead there.
@@ -116,7 +95,7 @@ impl Others {
         let turn = self.turn.replace(self.turn.get() + 1);
         if let Some(node) = nodes.get(turn % nodes.len().max(1)) {
             // If it is away, another one is asked the next time.
-            let _ = self.peers.greet_again(Place { node: node.id, shard: ShardId(0) }).await;
+            let _ = self.transport.handshake(Place { node: node.id, shard: ShardId(0) }).await;
         }
     }
 
@@ -136,7 +115,7 @@ impl Others {
             upper: None,
             filter: None,
         };
-        let answer = self.peers.ask(place, &range).await.map_err(|_| None::<Place>)?;
+        let answer = self.transport.ask(place, &range).await.map_err(|_| None::<Place>)?;
         match decode::<Page>(&answer) {
             Ok(page) => Ok((&page.applied).into()),
             Err(_) => Err(decode::<Redirect>(&answer).ok().and_then(leader)),
@@ -144,7 +123,7 @@ impl Others {
     }
 }
 
-impl Here {
+impl<D: Disk, R: Runtime> LocalShard<D, R> {
     /// The same of this core.
     async fn applied(&self) -> Result<Slot, Option<Place>> {
         let catalogue =
@@ -170,36 +149,4 @@ impl Here {
 
 fn malformed(place: Place, error: &DecodeError) -> CallError {
     CallError::Refused { place, message: error.to_string() }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use evenkeel_host::memory::{MemoryDisk, TestRuntime};
-    use evenkeel_model::NodeId;
-    use std::cell::RefCell;
-
-    #[test]
-    fn whoever_is_said_to_lead_is_asked_next_and_nobody_twice() {
-        let place = |node| Place { node: NodeId(node), shard: ShardId(0) };
-        let (runtime, asked) = (TestRuntime::new(1), RefCell::new(Vec::new()));
-        let ask = |at: Place| {
-            asked.borrow_mut().push(at.node.0);
-            let answer = match at.node.0 {
-                2 => Err(Some(place(7))),
-                7 => Err(Some(place(2))),
-                3 => Ok("an answer"),
-                _ => Err(None),
-            };
-            async move { answer }
-        };
-        let first = |nodes: &[u32]| {
-            let asking = ask_in_turn(nodes.iter().map(|&node| place(node)), ask);
-            runtime.block_on(&MemoryDisk::automatic(), asking)
-        };
-        assert_eq!(first(&[1, 2, 3, 5]), Some((place(3), "an answer")));
-        assert_eq!(asked.take(), [1, 2, 7, 3]);
-        assert_eq!(first(&[5, 1, 5]), None);
-        assert_eq!(asked.take(), [5, 1]);
-    }
 }

@@ -1,10 +1,10 @@
-//! The way from what follows partitions here to partitions on other cores: each question is a request.
+//! The RPC client of the index, TTL and transaction workers.
 
 use crate::limits::PEER_CALL_TIMEOUT;
 use crate::service::Service;
 use evenkeel_changes::{Asked, Named, Owner, Reply, Told, Way};
 use evenkeel_control::Nodes;
-use evenkeel_host::Runtime;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Place;
 use evenkeel_wire::message::{
     ArchivedLookedUp, AskClock, ChangesTaken, Clock, ConditionFailed, FeedState, Found, LookUp, LookUps,
@@ -14,16 +14,9 @@ use evenkeel_wire::{DecodeError, Frame, Kind, Refusal, RefusalCode, decode};
 use std::rc::{Rc, Weak};
 
 /// How one core reaches the others, for as long as it serves.
-pub struct CoreWay(Weak<Service>);
+pub struct WorkerClient<D: Disk, R: Runtime>(pub Weak<Service<D, R>>);
 
-impl CoreWay {
-    /// From this core.
-    pub fn new(service: &Rc<Service>) -> CoreWay {
-        CoreWay(Rc::downgrade(service))
-    }
-}
-
-impl Way for CoreWay {
+impl<D: Disk, R: Runtime> Way for WorkerClient<D, R> {
     fn find<'a>(&'a self, table: Named<'a>, key: &'a [u8]) -> Reply<'a, Owner> {
         Box::pin(async move {
             let Some(service) = self.0.upgrade() else { return Owner::Unknown };
@@ -57,7 +50,12 @@ impl Way for CoreWay {
 }
 
 /// Asks the cores that hold the catalogue, which know all tables, until one answers.
-async fn look_up(service: &Rc<Service>, is_sure: bool, table: Named<'_>, key: &[u8]) -> Owner {
+async fn look_up<D: Disk, R: Runtime>(
+    service: &Rc<Service<D, R>>,
+    is_sure: bool,
+    table: Named<'_>,
+    key: &[u8],
+) -> Owner {
     let question = LookUp { table: table.name, sought: Sought::Owner, key };
     let question = LookUps { is_sure, asked: vec![question] };
     let mut holders = service.catalogue();

@@ -67,6 +67,7 @@ pub const RULES: Rules = Rules {
         level(4, "node/archive", "evenkeel-archive"),
         level(4, "node/control", "evenkeel-control"),
         level(4, "node/changes", "evenkeel-changes"),
+        level(5, "node/service", "evenkeel-node-service"),
         level(6, "node/server", "evenkeel-node"),
         level(2, "router/authentication", "evenkeel-authentication"),
         level(2, "router/availability", "evenkeel-availability"),
@@ -132,6 +133,12 @@ pub const RULES: Rules = Rules {
             because: "the simulator runs what follows partitions",
         },
         Unreachable {
+            from: "evenkeel-node-service",
+            packages: &["evenkeel-driver", "evenkeel-quic", "evenkeel-objects", "evenkeel-process"],
+            in_tests_too: true,
+            because: "the simulator runs the service",
+        },
+        Unreachable {
             from: "evenkeel-dynamodb",
             packages: &["tokio", "hyper", "quinn", "quinn-proto"],
             in_tests_too: false,
@@ -183,7 +190,14 @@ mod tests {
 
     #[test]
     fn every_crate_is_named_after_its_directory_but_for_five() {
-        let exceptions = ["evenkeel-node", "evenkeel-router", "evenkeel", "xtask", "evenkeel-cluster-tests"];
+        let exceptions = [
+            "evenkeel-node",
+            "evenkeel-node-service",
+            "evenkeel-router",
+            "evenkeel",
+            "xtask",
+            "evenkeel-cluster-tests",
+        ];
         for Crate { directory, package, .. } in RULES.crates {
             let last = directory.rsplit('/').next().unwrap();
             let regular = *package == format!("evenkeel-{last}");

@@ -1,0 +1,176 @@
+//! A shard's part in archiving: it starts the archiver and the watermarks once the node archives.
+
+mod attachment;
+mod maintenance;
+
+pub use attachment::{Attachment, uses_store};
+pub(crate) use maintenance::maintain;
+
+use crate::settings::LiveSettings;
+use evenkeel_archive::{ArchiveReferee, Archiver, Courier};
+use evenkeel_control::CallError;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{ClusterId, Place};
+use evenkeel_partition::{Referee, Shard};
+use evenkeel_storage::Engine;
+use evenkeel_wire::message::ArchiveState;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A node's handle to its archive.
+#[derive(Clone)]
+pub struct Archive {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The client of the object store.
+    pub courier: Courier,
+    /// Interval between uploads.
+    pub every: Duration,
+    /// Memory per shard for records that await their upload.
+    pub kept_bytes: usize,
+    /// Memory per shard for recent WAL frames, which saves reading them from disk.
+    pub fresh_bytes: usize,
+    /// Whether the node archives, and has found the store's marker.
+    pub attachment: Arc<Attachment>,
+}
+
+/// Why a core does nothing for an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoArchive {
+    /// The configuration names none.
+    #[error("archiving is disabled on this node: its configuration has no [archive] section")]
+    Never,
+    /// Nobody has wanted one until a moment ago.
+    #[error("archiving enabled on this node")]
+    NotYet,
+}
+
+impl NoArchive {
+    /// What an order to this core ends with.
+    pub fn at(self, place: Place) -> CallError {
+        let message = self.to_string();
+        match self {
+            NoArchive::Never => CallError::Refused { place, message },
+            NoArchive::NotYet => CallError::UnderWay { place, message },
+        }
+    }
+}
+
+/// What a core has of the archive.
+pub struct ShardArchive<D: Disk, R: Runtime> {
+    parts: Option<Parts<D, R>>,
+    archiver: RefCell<Option<Rc<Archiver<D, R>>>>,
+    /// The archiver holds this as long as it runs.
+    running: Rc<()>,
+}
+
+/// What an archiver is made of.
+struct Parts<D: Disk, R: Runtime> {
+    archive: Archive,
+    live: Arc<LiveSettings>,
+    engine: Engine<D, R>,
+    background: R,
+    referee: Rc<ArchiveReferee<D, R>>,
+}
+
+impl<D: Disk, R: Runtime> ShardArchive<D, R> {
+    /// Of a core whose engine is open, and whose shard is not. `archive` is that of its node, if there is one.
+    pub fn new(
+        archive: Option<Archive>,
+        live: Arc<LiveSettings>,
+        engine: &Engine<D, R>,
+        background: R,
+    ) -> ShardArchive<D, R> {
+        let parts = archive.map(|archive| {
+            if !archive.attachment.is_on() {
+                // Nobody is going to read it.
+                engine.hold_log(engine.next_frame());
+            }
+            let referee = ArchiveReferee::new(archive.courier.clone());
+            Parts { archive, live, engine: engine.clone(), background, referee }
+        });
+        Self { parts, archiver: RefCell::default(), running: Rc::default() }
+    }
+
+    /// Who knows from the archive what copies must hold.
+    pub fn referee(&self) -> Option<Rc<dyn Referee>> {
+        self.parts.as_ref().map(|parts| Rc::clone(&parts.referee) as Rc<dyn Referee>)
+    }
+
+    /// Has the log sent from now on, if that is wanted by now.
+    pub fn start(&self, shard: &Rc<Shard<D, R>>, place: Place) {
+        let is_on = |parts: &&Parts<D, R>| parts.archive.attachment.is_on();
+        let Some(parts) = self.parts.as_ref().filter(is_on) else { return };
+        if self.archiver.borrow().is_some() {
+            return;
+        }
+        let (archive, live) = (parts.archive.clone(), parts.live.clone());
+        let settings = evenkeel_archive::Settings {
+            every: archive.every,
+            kept_bytes: archive.kept_bytes,
+            reference_bytes_per_second: Box::new(move || live.reference_bytes_per_second()),
+        };
+        let (shard, engine) = (Rc::clone(shard), parts.engine.clone());
+        engine.keep_fresh(archive.fresh_bytes);
+        let archiver = Archiver::new(
+            archive.cluster,
+            shard,
+            engine,
+            parts.background.clone(),
+            archive.courier,
+            settings,
+        );
+        parts.referee.meet(&archiver);
+        archiver.start_watermarks(place);
+        let (work, running) = (Rc::clone(&archiver), Rc::clone(&self.running));
+        parts.background.spawn(async move {
+            work.run().await;
+            drop(running);
+        });
+        self.archiver.replace(Some(archiver));
+    }
+
+    /// What sends the log.
+    ///
+    /// # Errors
+    /// See [`NoArchive`].
+    pub fn archiver(&self) -> Result<Rc<Archiver<D, R>>, NoArchive> {
+        let none = if self.parts.is_some() { NoArchive::NotYet } else { NoArchive::Never };
+        self.archiver.borrow().clone().ok_or(none)
+    }
+
+    /// The client of the object store, once an archive is kept.
+    pub fn courier(&self) -> Option<Courier> {
+        self.archiver.borrow().as_ref().and(self.parts.as_ref()).map(|parts| parts.archive.courier.clone())
+    }
+
+    /// What others are told of the log and the archive.
+    ///
+    /// # Errors
+    /// [`NoArchive::Never`].
+    pub fn told_state(&self) -> Result<ArchiveState, NoArchive> {
+        self.parts.as_ref().map(|_| self.state()).ok_or(NoArchive::Never)
+    }
+
+    /// What of the log is in the archive; as good as nothing while none is kept.
+    pub fn state(&self) -> ArchiveState {
+        let archiver = self.archiver.borrow();
+        let Some((archiver, parts)) = archiver.as_ref().zip(self.parts.as_ref()) else {
+            return ArchiveState::default();
+        };
+        let state = archiver.state();
+        ArchiveState { failure: parts.archive.attachment.failure().or(state.failure), ..state }
+    }
+
+    /// Sends nothing more.
+    pub fn close(&self) {
+        self.archiver.borrow().iter().for_each(|archiver| archiver.close());
+    }
+
+    /// Whether nothing is being sent any more.
+    pub fn is_over(&self) -> bool {
+        Rc::strong_count(&self.running) == 1
+    }
+}

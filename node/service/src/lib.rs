@@ -1,0 +1,41 @@
+//! Everything that a shard does above its replicas: request dispatch, admission control, split forwarding, metadata
+//! serving, registration, heartbeats, background workers and archiving.
+//!
+//! The crate is deterministic. It reaches the machine only through `Disk`, `Runtime` and [`Transport`], so the node
+//! (`node/server`) and the simulator (`tests/sim`) run the same code. A host opens a shard, calls [`Service::start`],
+//! polls [`Service::run`], and passes requests to [`Service::serve`] and replication messages to [`Service::receive`].
+
+pub mod archive;
+mod background;
+mod forwarding;
+mod handlers;
+mod headroom;
+mod heartbeat;
+pub mod limits;
+pub mod lookups;
+pub mod membership;
+mod metadata;
+pub mod meters;
+pub mod mistakes;
+mod registration;
+mod rejoin;
+pub mod requests;
+mod response;
+mod rpc;
+mod service;
+mod session;
+mod settings;
+mod split_requests;
+#[cfg(test)]
+mod testing;
+mod traces;
+pub mod transport;
+
+pub use background::Halt;
+pub use handlers::{damage_message, quarantine_message};
+pub use metadata::MetadataService;
+pub use response::{Rejection, reply};
+pub use service::{Identity, NodeState, Service, bootstrap_catalogue};
+pub use session::{Principal, Request, Session};
+pub use settings::{LiveSettings, Settings};
+pub use transport::Transport;

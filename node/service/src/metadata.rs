@@ -1,0 +1,170 @@
+//! The service of a dedicated metadata server, which has a partition map and no disk.
+
+use crate::lookups;
+use crate::response::{Rejection, malformed, reply};
+use crate::rpc::MapClient;
+use crate::service::DRAIN_TIMEOUT;
+use crate::session::{Request, Session, run_inline};
+use crate::transport::Transport;
+use bytes::Bytes;
+use evenkeel_control::metadata::Keeper;
+use evenkeel_control::{DropGuard, Nodes};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{ClusterId, Place, ShardId};
+use evenkeel_wire::message::{AskMetadata, MetadataServer, MetadataState, NodeAddress, Welcome};
+use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often a node is asked what it knows of the cluster, each in its turn.
+const ASKED_EVERY: Duration = Duration::from_secs(2);
+/// Pause before the next one is asked as long as none has answered.
+const ASKED_SOON: Duration = Duration::from_millis(50);
+/// Polling interval during shutdown.
+const DRAIN_POLL: Duration = Duration::from_millis(10);
+
+/// Answers look-ups from a partition map that it learns from the nodes.
+pub struct MetadataService<R: Runtime> {
+    /// Maintains the map.
+    pub keeper: Keeper<R>,
+    /// Look-ups answered.
+    pub look_ups: Cell<u64>,
+    runtime: R,
+    cluster: ClusterId,
+    incarnation: u64,
+    nodes: Rc<Nodes>,
+    transport: Rc<dyn Transport>,
+    /// The cluster's metadata servers, as last reported by a node.
+    servers: RefCell<Vec<MetadataServer>>,
+    /// Requests in flight, plus one while the keeper runs.
+    tasks: Cell<u64>,
+}
+
+impl<R: Runtime> MetadataService<R> {
+    /// Starts to fill the map. `D` is the disk type of the program's nodes, whose compiled keeper it shares.
+    pub fn start<D: Disk>(
+        cluster: ClusterId,
+        incarnation: u64,
+        nodes: Rc<Nodes>,
+        transport: Rc<dyn Transport>,
+        runtime: R,
+    ) -> Rc<Self> {
+        let sources = Rc::new(MapClient::<D, R>::new(transport.clone(), nodes.clone(), None));
+        let keeper = Keeper::new(runtime.clone(), sources, nodes.clone());
+        let (look_ups, servers, tasks) = (Cell::new(0), RefCell::default(), Cell::new(1));
+        let service = Rc::new(Self {
+            keeper,
+            look_ups,
+            runtime,
+            cluster,
+            incarnation,
+            nodes,
+            transport,
+            servers,
+            tasks,
+        });
+        let own = Rc::clone(&service);
+        service.runtime.spawn(async move {
+            own.keeper.run::<D>(|| None).await;
+            own.tasks.set(own.tasks.get() - 1);
+        });
+        service
+    }
+
+    /// Starts a batch of requests, like [`Service::serve`](crate::Service::serve).
+    pub fn serve<F>(self: &Rc<Self>, batch: impl IntoIterator<Item = Request<F>>)
+    where
+        F: FnOnce(&FrameHeader, Bytes) + 'static,
+    {
+        for Request { session, frame, respond } in batch {
+            session.begin();
+            self.tasks.set(self.tasks.get() + 1);
+            let service = Rc::clone(self);
+            run_inline(&self.runtime, async move {
+                let _end = DropGuard(|| {
+                    session.end();
+                    service.tasks.set(service.tasks.get() - 1);
+                });
+                let result = service.dispatch(&session, &frame).await;
+                respond(&frame.header, result.unwrap_or_else(|rejection| rejection.reply(&frame.header)));
+            });
+        }
+    }
+
+    /// Stops updating the map, and waits for requests in flight.
+    pub async fn drain(&self) {
+        self.keeper.close();
+        let idle = async {
+            while self.tasks.get() > 0 {
+                self.runtime.sleep(DRAIN_POLL).await;
+            }
+        };
+        self.runtime.within(DRAIN_TIMEOUT, idle).await;
+    }
+
+    /// What is missing, in words for a person.
+    pub fn awaited(&self) -> String {
+        let first = |node: &NodeAddress| Place { node: node.id, shard: ShardId(0) };
+        let nodes = self.nodes.all();
+        match nodes.iter().find_map(|node| self.transport.failure(first(node))) {
+            Some(reason) => reason,
+            None => "table metadata is not loaded yet; a catalogue node that runs this version must be up"
+                .to_owned(),
+        }
+    }
+
+    /// Asks the nodes, each in its turn, who holds the catalogue and where requests may look up, so that this server can
+    /// tell others.
+    pub async fn poll_nodes(&self) {
+        let mut turn = 0;
+        loop {
+            let nodes = self.nodes.all();
+            let node = &nodes[turn % nodes.len()];
+            turn += 1;
+            let servers = self.ask_node(Place { node: node.id, shard: ShardId(0) }).await;
+            servers.into_iter().for_each(|servers| drop(self.servers.replace(servers)));
+            let is_told = !self.servers.borrow().is_empty();
+            self.runtime.sleep(if is_told { ASKED_EVERY } else { ASKED_SOON }).await;
+        }
+    }
+
+    async fn ask_node(&self, place: Place) -> Option<Vec<MetadataServer>> {
+        self.transport.handshake(place).await.ok()?;
+        let answer = self.transport.call(place, &AskMetadata {}, Kind::MetadataState).await.ok()?;
+        Some(MetadataState::from(decode::<MetadataState>(&answer).ok()?).servers)
+    }
+
+    async fn dispatch(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        let kind = Kind::from_number(frame.header.kind);
+        session.check(kind)?;
+        match kind {
+            Some(Kind::Hello) => {
+                Ok(reply(&frame.header, &self.welcome(session.negotiate(self.cluster, frame)?)))
+            }
+            Some(Kind::LookUps) => lookups::look_up(&self.runtime, &self.keeper, frame, &self.look_ups).await,
+            Some(Kind::CompareMaps) => lookups::compare(&self.keeper, frame).await,
+            Some(Kind::AskMetadata) => {
+                decode::<AskMetadata>(frame).map_err(malformed)?;
+                let (servers, look_ups) = (self.servers.borrow().clone(), self.look_ups.get());
+                let state = MetadataState { servers, look_ups, ..lookups::describe(&self.keeper) };
+                Ok(reply(&frame.header, &state))
+            }
+            _ => {
+                let message = "a metadata server only serves lookups; send this request to a node";
+                Err(Rejection::new(RefusalCode::Unsupported, message))
+            }
+        }
+    }
+
+    fn welcome(&self, version: u16) -> Welcome {
+        Welcome {
+            cluster: self.cluster,
+            version,
+            place: Place::default(),
+            incarnation: self.incarnation,
+            nodes: self.nodes.all(),
+            catalogue: self.nodes.holders(),
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! The state of one shard's service, with its start and shutdown.
+
+use crate::archive::ShardArchive;
+use crate::headroom::NodeHeadroom;
+use crate::limits::HAND_OVER_PATIENCE;
+use crate::meters::Meters;
+use crate::requests::RequestCounts;
+use crate::rpc::MemberClient;
+use crate::settings::{LiveSettings, Settings};
+use crate::traces::Traces;
+use crate::transport::Transport;
+use evenkeel_admission::Treasury;
+use evenkeel_changes::Counts;
+use evenkeel_control::metadata::{Keeper, LedGroups};
+use evenkeel_control::{Control, ControlParts, Members, Monitor, Nodes, Sample, Succession};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{ClusterId, Generation, NodeId, PartitionId, Place, Seat, encode_item};
+use evenkeel_partition::{CoreMessage, CreateError, Shard};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The generation of partition 0, which never changes.
+pub const CATALOGUE_GENERATION: Generation = Generation(1);
+/// Longest wait for requests in flight at shutdown; longer than a call to another shard takes.
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Polling interval during shutdown.
+const DRAIN_POLL: Duration = Duration::from_millis(1);
+
+/// A shard's position in its cluster.
+pub struct Identity {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// This shard.
+    pub place: Place,
+    /// The id of the node's data directory.
+    pub store: u128,
+    /// The node that this one replaces.
+    pub replaces: Option<NodeId>,
+    /// All known nodes.
+    pub nodes: Rc<Nodes>,
+    /// The initial members of partition 0.
+    pub founders: Vec<Seat>,
+}
+
+/// What all shards of a node share. A clone refers to the same state.
+#[derive(Clone)]
+pub struct NodeState {
+    /// Drawn at random when the node starts.
+    pub incarnation: u64,
+    /// The reloadable settings.
+    pub settings: Arc<LiveSettings>,
+    pub(crate) headroom: Arc<NodeHeadroom>,
+    pub(crate) traces: Arc<Traces>,
+    pub(crate) led: Arc<LedGroups>,
+}
+
+impl NodeState {
+    /// The state of a node that starts with this many shards.
+    pub fn new(incarnation: u64, shards: u16, settings: &Settings) -> NodeState {
+        NodeState {
+            incarnation,
+            settings: Arc::new(LiveSettings::new(settings)),
+            headroom: Arc::new(NodeHeadroom::new(shards)),
+            traces: Arc::default(),
+            led: Arc::new(LedGroups::new(incarnation)),
+        }
+    }
+}
+
+/// One shard's service.
+pub struct Service<D: Disk, R: Runtime> {
+    /// Its position in the cluster.
+    pub identity: Identity,
+    /// What it shares with the node's other shards.
+    pub node: NodeState,
+    /// Its replicas.
+    pub shard: Rc<Shard<D, R>>,
+    /// Its archiver, if the node has an archive.
+    pub archive: Rc<ShardArchive<D, R>>,
+    /// The control plane's RPC client.
+    pub members: Rc<dyn Members>,
+    /// The control plane, on shards that hold partition 0.
+    pub control: RefCell<Option<Rc<Control<D, R>>>>,
+    /// Its request counters.
+    pub counts: RequestCounts,
+    /// Its admission control.
+    pub meters: Meters<R>,
+    /// Counters of the index, TTL and transaction workers.
+    pub changes: Rc<Counts>,
+    /// The executor of its tasks.
+    pub runtime: R,
+    pub(crate) transport: Rc<dyn Transport>,
+    /// Changes the members of the groups that are led here.
+    pub(crate) succession: Rc<Succession<D, R>>,
+    /// Maintains the partition map, on shards that serve it.
+    pub(crate) keeper: RefCell<Option<Rc<Keeper<R>>>>,
+    /// Whether clients may look up here.
+    pub(crate) answers_look_ups: Cell<bool>,
+    /// Each task that maintains a partition map holds a clone.
+    pub(crate) keeping: Rc<()>,
+    /// Global admission control, and the catalogue leader's term that it belongs to.
+    pub(crate) treasury: RefCell<(Option<u64>, Treasury)>,
+    /// Samples the health of replicas and background jobs.
+    pub(crate) monitor: RefCell<Monitor>,
+}
+
+/// Creates this shard's replica of partition 0 for a new cluster, if it is an initial member and has never had one.
+///
+/// # Errors
+/// The replica cannot be created.
+pub async fn bootstrap_catalogue<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    identity: &Identity,
+) -> Result<(), CreateError> {
+    let Identity { place, founders, .. } = identity;
+    let row = PartitionRow::catalogue(founders.clone());
+    // If part of the WAL is lost, partition 0 may have been here before.
+    let here = shard.serving(row.id, CATALOGUE_GENERATION).is_some()
+        || shard.broken_copy(row.id).is_some()
+        || shard.is_forgetful();
+    let Some(&founder) = founders.iter().find(|founder| founder.place == *place && !here) else {
+        return Ok(());
+    };
+    shard.create_member(row.id, &encode_item(&row.to_attributes()), founders, founder.into()).await
+}
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    /// Creates the service of an open shard. It accepts requests at once; [`Service::run`] does the background work.
+    pub fn start(
+        identity: Identity,
+        node: NodeState,
+        shard: Rc<Shard<D, R>>,
+        archive: ShardArchive<D, R>,
+        transport: Rc<dyn Transport>,
+        runtime: R,
+    ) -> Rc<Self> {
+        let (own, nodes, archive) = (identity.place, identity.nodes.clone(), Rc::new(archive));
+        let members = Rc::new(MemberClient {
+            own,
+            shard: shard.clone(),
+            transport: transport.clone(),
+            nodes: nodes.clone(),
+            archive: archive.clone(),
+        });
+        let service = Rc::new(Service {
+            succession: Rc::new(Succession::new(runtime.clone(), shard.clone(), members.clone(), nodes, own)),
+            meters: Meters::new(
+                runtime.clone(),
+                node.settings.clone(),
+                node.headroom.clone(),
+                own.shard.0.into(),
+            ),
+            monitor: RefCell::new(Monitor::new(own, &shard, runtime.now_ns())),
+            control: RefCell::default(),
+            keeper: RefCell::default(),
+            answers_look_ups: Cell::new(false),
+            keeping: Rc::default(),
+            treasury: RefCell::new((None, Treasury::new(0))),
+            counts: RequestCounts::default(),
+            changes: Rc::default(),
+            identity,
+            node,
+            shard,
+            archive,
+            transport,
+            members,
+            runtime,
+        });
+        service.start_control();
+        service
+    }
+
+    /// Handles a replication message from another shard.
+    #[inline]
+    pub fn receive(&self, from: Place, message: CoreMessage) {
+        if matches!(message, CoreMessage::Group(_)) {
+            // Replicating the writes of other leaders loads this core too.
+            self.meters.watch.wake();
+        }
+        self.shard.receive(from, message);
+    }
+
+    /// Transfers this shard's leaderships before a shutdown, so that clients need not wait for elections.
+    pub async fn transfer_leaderships(&self) {
+        if self.shard.failure().is_some() {
+            return;
+        }
+        self.poll_until(HAND_OVER_PATIENCE, || self.shard.hand_over() == 0).await;
+        // Lets the requests that this shard accepted as leader respond or redirect.
+        self.runtime.sleep(DRAIN_POLL).await;
+    }
+
+    /// Rejects new requests and waits for running tasks, which would keep the shard's files open and locked.
+    pub async fn drain(&self) {
+        self.shard.close();
+        let control = self.control.borrow().clone();
+        control.iter().for_each(|control| control.close());
+        self.succession.close();
+        self.close_keeper();
+        self.archive.close();
+        let is_idle = || {
+            self.counts.under_way() == 0
+                && Rc::strong_count(&self.keeping) == 1
+                && self.archive.is_over()
+                && self.succession.is_idle()
+                && control.as_ref().is_none_or(|control| control.is_idle())
+        };
+        self.poll_until(DRAIN_TIMEOUT, is_idle).await;
+    }
+
+    async fn poll_until(&self, timeout: Duration, is_done: impl Fn() -> bool) {
+        let mut waited = Duration::ZERO;
+        while !is_done() && waited < timeout {
+            self.runtime.sleep(DRAIN_POLL).await;
+            waited += DRAIN_POLL;
+        }
+    }
+
+    /// The current health of this shard.
+    pub fn health(&self) -> Rc<Sample> {
+        self.monitor.borrow_mut().sample(&self.shard, self.runtime.now_ns())
+    }
+
+    /// Sets the control plane to work if this shard holds partition 0. If a new member has taken the place of one that
+    /// was replaced, the control plane beside that one ends.
+    pub(crate) fn start_control(&self) {
+        let partition = self.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
+        let Some(partition) = partition else { return };
+        let former = self.control.borrow().clone();
+        if former.as_ref().is_some_and(|former| former.is_beside(&partition)) {
+            return;
+        }
+        former.into_iter().for_each(|former| former.close());
+        let live = self.node.settings.clone();
+        let parts = ControlParts {
+            runtime: self.runtime.clone(),
+            shard: self.shard.clone(),
+            members: self.members.clone(),
+            succession: self.succession.clone(),
+            nodes: self.identity.nodes.clone(),
+            own: self.identity.place,
+            cluster: self.identity.cluster,
+            replace_after: Box::new(move || live.replace_after()),
+        };
+        let control = Rc::new(Control::new(parts, partition));
+        self.runtime.spawn(control.clone().run());
+        self.control.replace(Some(control));
+    }
+
+    /// The shards that hold partition 0, as far as this one knows.
+    pub fn catalogue(&self) -> Vec<Place> {
+        let here = self.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
+        // One that was replaced knows less than the map of the nodes.
+        let members = here.map(|here| (here.member(), here.redirect().members));
+        match members.filter(|(own, members)| members.configuration.contains(*own)) {
+            Some((_, members)) => members.places,
+            None => self.identity.nodes.holders(),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The service's interface to the network: QUIC in production, lossy links in the simulator.
+//!
+//! It carries background traffic only, so it is a trait object. Responses go through [`Request`](crate::Request), and
+//! replication through the shard's [`Outbox`](evenkeel_partition::Outbox).
+
+use crate::limits::PEER_CALL_TIMEOUT;
+use bytes::Bytes;
+use evenkeel_control::{CallError, Nodes, Reply};
+use evenkeel_model::{ClusterId, Place};
+use evenkeel_wire::message::{ArchivedWelcome, Hello, Welcome};
+use evenkeel_wire::{
+    Frame, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode, frame,
+};
+
+/// Encodes a request with the id that the transport has chosen for it.
+pub type Encoder<'a> = &'a dyn Fn(u64) -> Bytes;
+
+/// One shard's connections to other shards.
+pub trait Transport {
+    /// Sends a request at most once, and waits up to [`PEER_CALL_TIMEOUT`] for the response. A new connection begins
+    /// with [`hello`] and [`accept_welcome`].
+    fn request<'a>(&'a self, to: Place, request: Encoder<'a>) -> Reply<'a, Frame>;
+
+    /// Repeats the handshake, to learn the nodes and catalogue members that the peer knows now.
+    fn handshake(&self, to: Place) -> Reply<'_, ()>;
+
+    /// Why the last attempt to connect to a shard failed, if it did.
+    fn failure(&self, to: Place) -> Option<String>;
+
+    /// Notifies the shards that share groups with this one that it is overloaded.
+    fn announce_overload(&self);
+
+    /// The shards that have recently announced overload, in any order.
+    fn overloaded_peers(&self) -> Vec<Place>;
+
+    /// Notifies peers that this shard now writes its WAL in this version.
+    fn announce_log_version(&self, version: u16);
+}
+
+impl dyn Transport {
+    /// Sends a request and returns the response, of any kind.
+    pub(crate) async fn ask<M: Message>(&self, place: Place, message: &M) -> Result<Frame, CallError> {
+        self.request(place, &encoder(message)).await
+    }
+
+    /// Sends a request; a response of another kind than `wanted` is an error.
+    pub(crate) async fn call<M: Message>(
+        &self,
+        place: Place,
+        message: &M,
+        wanted: Kind,
+    ) -> Result<Frame, CallError> {
+        let frame = self.ask(place, message).await?;
+        if frame.header.kind == wanted as u16 {
+            return Ok(frame);
+        }
+        Err(CallError::Refused { place, message: refusal_text(&frame) })
+    }
+}
+
+/// The [`Encoder`] of a request between shards.
+pub fn encoder<M: Message>(message: &M) -> impl Fn(u64) -> Bytes {
+    |request_id| encode(message, request_id, PEER_CALL_TIMEOUT.as_micros() as u64)
+}
+
+/// The first request on a connection.
+pub fn hello(cluster: ClusterId, incarnation: u64) -> Hello {
+    Hello {
+        cluster: Some(cluster),
+        version_min: PROTOCOL_VERSION_MIN,
+        version_max: PROTOCOL_VERSION,
+        incarnation,
+    }
+}
+
+/// Checks a shard's response to [`hello`], and records the nodes and catalogue members that it lists.
+///
+/// # Errors
+/// Why the connection cannot be used.
+pub fn accept_welcome(frame: &Frame, place: Place, nodes: &Nodes) -> Result<(), String> {
+    if frame.header.kind == Kind::Refusal as u16 {
+        return Err(refusal_text(frame));
+    }
+    let welcome: &ArchivedWelcome = decode::<Welcome>(frame).map_err(|error| error.to_string())?;
+    let found = Place::from(&welcome.place);
+    let version = u16::from(welcome.version);
+    if !frame::versions().contains(&version) {
+        return Err(format!("the peer chose protocol version {version}, which was not offered"));
+    }
+    if found != place {
+        return Err(format!("its address is used by {found}"));
+    }
+    welcome.nodes.iter().for_each(|node| nodes.hear_of(node.into()));
+    welcome.catalogue.iter().for_each(|holder| nodes.hear_of_holder(holder.into()));
+    Ok(())
+}
+
+/// The text of a frame that is not the expected answer.
+pub fn refusal_text(frame: &Frame) -> String {
+    match decode::<Refusal>(frame) {
+        Ok(refusal) => refusal.message.to_string(),
+        Err(error) => error.to_string(),
+    }
+}
+
+/// `host:port`, as `cluster.metadata` lists a server.
+pub(crate) fn host_port(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
