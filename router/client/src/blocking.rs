@@ -18,10 +18,10 @@
 //! No method exists twice: requests are made as in async programs, and [`Client::wait`] takes the place of `.await`.
 //! Several threads may wait at once.
 
+use crate::api::items::ItemStream;
+use crate::api::page::StoredItem;
 use crate::config::ClientConfig;
 use crate::error::{ConnectError, Error};
-use crate::items::ItemStream;
-use crate::page::StoredItem;
 use std::convert::Infallible;
 use std::io;
 use std::ops::Deref;

@@ -1,7 +1,7 @@
 //! What can go wrong with an operation, and whose fault it was.
 
+use crate::api::page::StoredItem;
 use crate::file::ClientFileError;
-use crate::page::StoredItem;
 use evenkeel_caller::GiveUp;
 use evenkeel_wire::RefusalCode;
 use std::fmt;

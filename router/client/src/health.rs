@@ -7,10 +7,10 @@ pub use evenkeel_wire::message::{
 };
 pub use probe::{ProbedNode, probe};
 
+use crate::admin::partitions::{PartitionDescription, ReplicaDescription};
+use crate::admin::tables::control_requests;
 use crate::client::Client;
 use crate::error::Error;
-use crate::partitions::{PartitionDescription, ReplicaDescription};
-use crate::tables::control_requests;
 use evenkeel_model::{PartitionId, Place, Slot};
 use evenkeel_wire::decode;
 use evenkeel_wire::message::DescribeHealth;

@@ -40,74 +40,53 @@
 //!
 //! This crate knows nothing of HTTP, of logs and of replication.
 
-mod abreast;
-mod archive;
-mod ask;
-mod availability;
+mod admin;
+mod api;
 #[cfg(feature = "blocking")]
 pub mod blocking;
-mod call;
 mod client;
 mod config;
-mod connection;
-mod encoded;
-mod endpoint;
 mod error;
-mod feeds;
-mod felt;
 mod file;
-mod former;
-mod groups;
 #[doc(hidden)]
 pub mod health;
-mod heard;
-mod heat;
-mod hedge;
-mod holders;
-mod identity;
-mod indexes;
-mod items;
-mod lanes;
 pub mod limits;
-mod links;
-mod listed;
-mod lookups;
-mod mirror;
-mod nodes;
-mod open;
-mod page;
-mod partitions;
-mod pending;
-mod recover;
-mod reports;
-mod router_seed;
-mod seeds;
-mod servers;
-mod shares;
-mod statistics;
-mod tables;
+mod routing;
+mod telemetry;
 #[cfg(feature = "testing")]
 pub mod testing;
-mod timing;
 pub mod tls;
-mod tokens;
-mod trace;
-mod transactions;
-mod typed;
-mod users;
-mod versions;
-mod way;
-mod whole_table;
-mod with_table;
+mod transport;
 
-pub use archive::{
+pub use admin::archive::{
     ArchiveState, CoreArchive, KeyRange, Recovery, RecoveryChange, ReferenceCompared, RestoreTable,
     Restoring, TableCut,
 };
-pub use availability::{Told, now_s};
+pub use admin::availability::{Told, now_s};
+pub use admin::data_loss::accept_loss;
+pub use admin::heat::{Heat, HotKey, PartitionHeat, Remedy};
+pub use admin::metadata::MetadataReport;
+pub use admin::partitions::{
+    PartitionDescription, ReplicaComparison, ReplicaDescription, ReplicaDifference, ReplicaReport,
+};
+pub use admin::tables::{CreateTable, TableChange};
+pub use admin::users::{KnownKey, KnownUser, NewAccessKey, UserAction, UserSettings};
+pub use admin::versions::{Adoption, NodeVersions};
+pub use api::attributes::{PageKey, Query, ResultPage, SortCondition};
+pub use api::encoded::{Attempt, Change, Consistency, RangeRequest, Terms, Written};
+pub use api::indexes::DutiesChange;
+pub use api::items::{
+    AttributePath, AttributeSize, Batch, BatchFailure, Binary, Condition, Decimal, GetItem, GetItems, Index,
+    ItemFault, ItemKey, ItemStream, Items, QueryItems, ScanItems, Set, ToItem, ToKey, ToKeyValue, ToValue,
+    Transaction, TransactionFailure, UpdateItem, WriteItem, attribute,
+};
+pub use api::lanes::{Ended, Lanes};
+pub use api::page::{ItemPage, StoredItem};
+pub use api::streams::{FeedPage, FeedShard};
+pub use api::table_lookup::KeyHint;
+pub use api::transactions::{GotTogether, Transact, TransactKind, TransactName, TransactReason, Transacted};
 pub use client::Client;
 pub use config::ClientConfig;
-pub use encoded::{Attempt, Change, Consistency, RangeRequest, Terms, Written};
 pub use error::{Blame, ConnectError, Error, Quota, SeedFailure};
 pub use evenkeel_availability::{EventKind, EventRow, Tally, Teller, TellerKind, Window, WindowRow, Windows};
 pub use evenkeel_caller::{BudgetPolicy, RetryPolicy};
@@ -127,30 +106,9 @@ pub use evenkeel_wire::message::{
     MetadataState, NodeAddress, NodeChange, NodeState, ReasonCode, ShardLoad, Shares, SlowRequest,
     StreamChange, TakeShares, TracePart, TraceStep, Versions, Whereabouts, WriteToken,
 };
-pub use feeds::{FeedPage, FeedShard};
 pub use file::{ClientFile, ClientFileError, TlsFiles};
-pub use heat::{Heat, HotKey, PartitionHeat, Remedy};
-pub use hedge::HedgePolicy;
-pub use identity::ClientTls;
-pub use indexes::DutiesChange;
-pub use items::{
-    AttributePath, AttributeSize, Batch, BatchFailure, Binary, Condition, Decimal, GetItem, GetItems, Index,
-    ItemFault, ItemKey, ItemStream, Items, QueryItems, ScanItems, Set, ToItem, ToKey, ToKeyValue, ToValue,
-    Transaction, TransactionFailure, UpdateItem, WriteItem, attribute,
-};
-pub use lanes::{Ended, Lanes};
-pub use open::KeyHint;
-pub use page::{ItemPage, StoredItem};
-pub use partitions::{
-    PartitionDescription, ReplicaComparison, ReplicaDescription, ReplicaDifference, ReplicaReport,
-};
-pub use recover::accept_loss;
-pub use reports::MetadataReport;
-pub use statistics::ClientStatistics;
-pub use tables::{CreateTable, TableChange};
-pub use timing::OperationLatencies;
-pub use trace::{FoundTrace, Trace};
-pub use transactions::{GotTogether, Transact, TransactKind, TransactName, TransactReason, Transacted};
-pub use typed::{PageKey, Query, ResultPage, SortCondition};
-pub use users::{KnownKey, KnownUser, NewAccessKey, UserAction, UserSettings};
-pub use versions::{Adoption, NodeVersions};
+pub use routing::hedge::HedgePolicy;
+pub use telemetry::latency::OperationLatencies;
+pub use telemetry::statistics::ClientStatistics;
+pub use telemetry::trace::{FoundTrace, Trace};
+pub use transport::identity::ClientTls;

@@ -38,8 +38,8 @@ mod transactions;
 
 use crate::client::Client;
 use crate::config::ClientConfig;
-use crate::pending::lock;
 use crate::tls::{self, ALPN, SERVER_NAME};
+use crate::transport::pending::lock;
 use data::{Data, replica};
 use evenkeel_model::NodeId;
 use evenkeel_model::catalogue::PartitionRow;

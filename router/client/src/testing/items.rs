@@ -2,9 +2,9 @@
 
 use super::data::{CLUSTER, Data, Done, Partition};
 use super::nodes::Arrived;
-use crate::encoded::Change;
+use crate::api::encoded::Change;
 use crate::limits::RANGE_BYTES_MAX;
-use crate::pending::lock;
+use crate::transport::pending::lock;
 use bytes::Bytes;
 use evenkeel_expression::{ConditionView, UpdateView};
 use evenkeel_model::catalogue::{Duties, SettingsChange};

@@ -3,7 +3,7 @@
 use super::data::Partition;
 use super::items::{Answer, invalid};
 use super::nodes::Arrived;
-use crate::pending::lock;
+use crate::transport::pending::lock;
 use evenkeel_model::{PartitionId, Place, ShardId, Slot};
 use evenkeel_wire::message::{
     AskLed, CompareMaps, Led, LookUps, MetadataServer, MetadataState, NodeAddress, Whereabouts,
@@ -87,8 +87,8 @@ impl Arrived {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::tables::CreateTable;
     use crate::client::Client;
-    use crate::tables::CreateTable;
     use crate::testing::Cluster;
     use evenkeel_caller::Target;
     use evenkeel_metadata::{Comparison, Map};

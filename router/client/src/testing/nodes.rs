@@ -2,7 +2,7 @@
 
 use super::data::Data;
 use super::failures::{Failure, Request};
-use crate::pending::lock;
+use crate::transport::pending::lock;
 use bytes::Bytes;
 use evenkeel_model::NodeId;
 use evenkeel_wire::message::NodeAddress;

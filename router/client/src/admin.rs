@@ -1,0 +1,15 @@
+//! Operations on tables, users, nodes, partitions and archives.
+
+pub(crate) mod archive;
+pub(crate) mod availability;
+pub(crate) mod data_loss;
+pub(crate) mod heat;
+pub(crate) mod listing;
+pub(crate) mod metadata;
+pub(crate) mod nodes;
+pub(crate) mod partitions;
+pub(crate) mod shares;
+pub(crate) mod tables;
+pub(crate) mod user_cache;
+pub(crate) mod users;
+pub(crate) mod versions;

@@ -1,0 +1,303 @@
+//! How available the cluster was, as its users tell it: rows of a table of its own. Routers, canaries, clients and
+//! commands all write and read it here.
+
+use crate::admin::tables::CreateTable;
+use crate::api::attributes::SortCondition;
+use crate::api::items::BatchFailure;
+use crate::client::Client;
+use crate::error::Error;
+use crate::transport::pending::lock;
+use crate::transport::race::all;
+use evenkeel_availability::{DAY_S, EventRow, TABLE, Teller, WindowRow, Windows};
+use evenkeel_model::KeyType;
+use serde::Deserialize;
+use std::sync::Mutex;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::time::sleep;
+
+/// Pause between two looks for windows that are over.
+pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// Pause after the cluster was not told.
+pub(crate) const AGAIN_AFTER: Duration = Duration::from_secs(60);
+/// Most days that are read at the same time.
+const DAYS_AT_ONCE: usize = 64;
+/// How long a row may take.
+const TOLD_WITHIN: Duration = Duration::from_secs(2);
+
+/// Something that was told.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Told {
+    /// What somebody has counted.
+    Window(Box<WindowRow>),
+    /// What happened.
+    Event(EventRow),
+}
+
+/// The part of a row that says what it is.
+#[derive(Deserialize)]
+struct Named<'a> {
+    at: &'a str,
+}
+
+/// This moment in seconds since 1970, as windows and events have it.
+pub fn now_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+impl Client {
+    /// Makes the table in which the cluster keeps how available it was. Until somebody does, those who count keep it to
+    /// themselves.
+    ///
+    /// # Errors
+    /// Those of [`Client::create_table_if_missing`].
+    pub async fn keep_availability(&self) -> Result<(), Error> {
+        let table = CreateTable::with_keys(TABLE, ("day", KeyType::N), Some(("at", KeyType::S)));
+        self.create_table_if_missing(table).await
+    }
+
+    /// Tells what happened.
+    ///
+    /// # Errors
+    /// Those of writes.
+    pub async fn tell_event(&self, event: &EventRow) -> Result<(), Error> {
+        self.items(TABLE).put(event).await.map(drop)
+    }
+
+    /// Tells of the windows that are over at this moment, in seconds since 1970, the oldest first.
+    ///
+    /// # Errors
+    /// Those of writes; [`Error::TableNotFound`] if nobody keeps availability. What was not told stays.
+    pub async fn tell_ended(
+        &self,
+        windows: &Mutex<Windows>,
+        teller: &Teller,
+        now_s: u64,
+    ) -> Result<(), Error> {
+        let items = self.within(TOLD_WITHIN).items(TABLE);
+        loop {
+            let row =
+                lock(windows).ended(now_s).map(|(began_s, window)| WindowRow::new(began_s, window, teller));
+            let Some(row) = row else { return Ok(()) };
+            items.put(&row).await?;
+            lock(windows).forget(row.began_s);
+        }
+    }
+
+    /// Does so again and again, as long as it is polled.
+    pub async fn tell_windows(&self, windows: &Mutex<Windows>, teller: &Teller) {
+        loop {
+            sleep(LOOK_EVERY).await;
+            if let Err(error) = self.tell_ended(windows, teller, now_s()).await {
+                tracing::debug!(%error, "cannot send the availability report yet");
+                sleep(AGAIN_AFTER).await;
+            }
+        }
+    }
+
+    /// Hands over all that was told of a day, counted since 1970: events, then windows in their order. What only a later
+    /// version can read is left out.
+    ///
+    /// # Errors
+    /// Those of reads; [`Error::TableNotFound`] if nobody keeps availability.
+    pub async fn told_of(&self, day: u64, mut take: impl FnMut(Told)) -> Result<(), Error> {
+        let mut rows = self.items(TABLE).query(day).stream();
+        while let Some(row) = rows.next().await {
+            let row = row?;
+            let Named { at } = row.to()?;
+            let told = match at.as_bytes().first() {
+                Some(b'w') => row.to().map(|row| Told::Window(Box::new(row))),
+                Some(b'e') => row.to().map(Told::Event),
+                _ => continue,
+            };
+            match told {
+                Ok(told) => take(told),
+                Err(fault) => {
+                    tracing::warn!(%fault, at, "cannot decode an availability record")
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// What has begun on these days, counted since 1970. What only a later version can read is left out.
+    ///
+    /// # Errors
+    /// Those of reads; [`Error::TableNotFound`] if nobody keeps availability.
+    pub async fn events_of(&self, days: impl Iterator<Item = u64>) -> Result<Vec<EventRow>, Error> {
+        let (days, mut found) = (days.collect::<Vec<u64>>(), Vec::new());
+        for some in days.chunks(DAYS_AT_ONCE) {
+            let read =
+                |day: &u64| self.items(TABLE).query(*day).sort(SortCondition::begins_with("e")).into_future();
+            for rows in all(some.iter().map(read).collect()).await {
+                found.extend(rows?.iter().filter_map(|row| row.to::<EventRow>().ok()));
+            }
+        }
+        Ok(found)
+    }
+
+    /// What has begun within so many days before this moment and has not ended, the newest day first.
+    ///
+    /// # Errors
+    /// Those of [`Client::events_of`].
+    pub async fn going_on(&self, now_s: u64, days: u64) -> Result<Vec<EventRow>, Error> {
+        let today = now_s / DAY_S;
+        let mut found = self.events_of((today.saturating_sub(days)..=today).rev()).await?;
+        found.retain(|event| event.until_s.is_none());
+        Ok(found)
+    }
+
+    /// The rollouts and game days that go on at this moment. One that has not ended after a day was given up.
+    ///
+    /// # Errors
+    /// Those of reads.
+    pub async fn planned_now(&self, now_s: u64) -> Result<Vec<EventRow>, Error> {
+        let mut found = match self.going_on(now_s, 1).await {
+            Err(Error::TableNotFound { .. }) => Vec::new(),
+            found => found?,
+        };
+        found.retain(|event| event.kind.is_planned() && event.reaches(now_s));
+        Ok(found)
+    }
+
+    /// Deletes what was told of a day.
+    ///
+    /// # Errors
+    /// Those of reads and writes; it may be repeated.
+    pub async fn forget_day(&self, day: u64) -> Result<(), Error> {
+        let mut rest = self.items(TABLE).query(day);
+        loop {
+            let (rows, next) = rest.page().await?;
+            let mut deletions = self.batch();
+            for row in &rows {
+                let Named { at } = row.to()?;
+                deletions = deletions.delete(TABLE, (day, at));
+            }
+            if let Err(BatchFailure { left, .. }) = deletions.await
+                && let Some((_, error)) = left.into_iter().next()
+            {
+                return Err(error);
+            }
+            let Some(next) = next else { return Ok(()) };
+            rest = self.items(TABLE).query(day).after(next);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Cluster;
+    use crate::testing::inside::Arrived;
+    use evenkeel_availability::{EventKind, Tally, TellerKind};
+    use evenkeel_model::PartitionId;
+    use evenkeel_wire::message::Range;
+    use evenkeel_wire::{Kind, decode};
+
+    async fn told_on_the_first_day(client: &Client) -> Vec<Told> {
+        let mut all = Vec::new();
+        client.told_of(0, |told| all.push(told)).await.unwrap();
+        all
+    }
+
+    #[tokio::test]
+    async fn windows_wait_until_the_cluster_keeps_them() {
+        let cluster = Cluster::start().await;
+        let client = cluster.client().await;
+        let teller = Teller { kind: TellerKind::Client, name: "orders".to_owned(), zone: None, started_s: 1 };
+        let windows = Mutex::<Windows>::default();
+        let done = [Tally { done: 7, ..Tally::default() }, Tally::default()];
+        lock(&windows).at(300).add(Some("orders"), done);
+        let refused = client.tell_ended(&windows, &teller, DAY_S).await;
+        assert!(matches!(refused, Err(Error::TableNotFound { .. })), "{refused:?}");
+        client.keep_availability().await.unwrap();
+        client.tell_ended(&windows, &teller, DAY_S).await.unwrap();
+        assert!(lock(&windows).ended(u64::MAX).is_none(), "it was told");
+        let told = told_on_the_first_day(&client).await;
+        let [Told::Window(row)] = &told[..] else { panic!("{told:?}") };
+        assert_eq!((row.began_s, row.all, row.tables["orders"], &row.teller), (300, done, done, &teller));
+        client.forget_day(0).await.unwrap();
+        assert!(told_on_the_first_day(&client).await.is_empty());
+    }
+
+    #[tokio::test]
+    async fn an_event_that_ends_takes_the_place_of_its_beginning() {
+        let cluster = Cluster::start().await;
+        let client = cluster.client().await;
+        client.keep_availability().await.unwrap();
+        let event = |until_s| EventRow::new(EventKind::Node, 60, until_s, "node 3 was down");
+        client.tell_event(&event(None)).await.unwrap();
+        assert_eq!(told_on_the_first_day(&client).await, [Told::Event(event(None))]);
+        client.tell_event(&event(Some(90))).await.unwrap();
+        assert_eq!(told_on_the_first_day(&client).await, [Told::Event(event(Some(90)))]);
+    }
+
+    #[tokio::test]
+    async fn what_somebody_has_planned_goes_on_until_its_end_and_for_a_day_at_most() {
+        let cluster = Cluster::start().await;
+        let client = cluster.client().await;
+        assert_eq!(client.planned_now(DAY_S).await, Ok(Vec::new()), "nobody keeps it");
+        client.keep_availability().await.unwrap();
+        let now_s = 2 * DAY_S + 1_000;
+        for (kind, from_s, until_s) in [
+            (EventKind::Gameday, DAY_S + 1_001, None),
+            (EventKind::Rollout, DAY_S + 1_000, None),
+            (EventKind::Rollout, now_s - 10, Some(now_s - 5)),
+            (EventKind::Alarm, now_s - 10, None),
+        ] {
+            client.tell_event(&EventRow::new(kind, from_s, until_s, "it")).await.unwrap();
+        }
+        let planned = client.planned_now(now_s).await.unwrap();
+        assert_eq!(planned, [EventRow::new(EventKind::Gameday, DAY_S + 1_001, None, "it")]);
+        assert_eq!(client.going_on(now_s, 1).await.unwrap().len(), 3);
+        assert_eq!(client.events_of(1..3).await.unwrap().len(), 4, "also what has ended");
+    }
+
+    /// Three events on each of the first days, and a client that knows their table.
+    async fn with_events(days: u64) -> (Cluster, Client) {
+        let cluster = Cluster::start().await;
+        let client = cluster.client().await;
+        client.keep_availability().await.unwrap();
+        for from_s in (0..days).flat_map(|day| [0, 1, 2].map(|second| day * DAY_S + second)) {
+            client.tell_event(&EventRow::new(EventKind::Alarm, from_s, None, "it")).await.unwrap();
+        }
+        (cluster, client)
+    }
+
+    /// Has three such requests wait for one another.
+    fn answer_together(cluster: &Cluster, is_such: fn(&Arrived) -> bool) {
+        let waiting = Mutex::<Vec<Arrived>>::default();
+        cluster.intercept(move |request| {
+            if !is_such(&request) {
+                return Some(request);
+            }
+            let mut waiting = lock(&waiting);
+            waiting.push(request);
+            if waiting.len() == 3 {
+                for request in waiting.drain(..) {
+                    tokio::spawn(request.answer());
+                }
+            }
+            None
+        });
+    }
+
+    #[tokio::test]
+    async fn the_events_of_several_days_are_read_side_by_side_and_come_in_order() {
+        let (cluster, client) = with_events(3).await;
+        answer_together(&cluster, |request| {
+            let range = decode::<Range>(request.frame()).ok();
+            range.is_some_and(|range| PartitionId::from(&range.partition) != PartitionId::CATALOGUE)
+        });
+        let found = client.events_of((0..3).rev()).await.unwrap();
+        let days: Vec<u64> = found.iter().map(|event| event.from_s / DAY_S).collect();
+        assert_eq!(days, [2, 2, 2, 1, 1, 1, 0, 0, 0]);
+    }
+
+    #[tokio::test]
+    async fn what_was_told_of_a_day_is_deleted_side_by_side() {
+        let (cluster, client) = with_events(1).await;
+        answer_together(&cluster, |request| request.kind() == Some(Kind::Delete));
+        client.forget_day(0).await.unwrap();
+        assert!(told_on_the_first_day(&client).await.is_empty());
+    }
+}

@@ -1,0 +1,75 @@
+//! Lets the only copy of a partition go on without the data that its disk has lost.
+//!
+//! The catalogue may be that partition, so nothing is read from it: every shard of every node is asked.
+
+use crate::client::dialer;
+use crate::config::ClientConfig;
+use crate::error::{Error, SeedFailure};
+use crate::routing::attempt::refusal;
+use crate::routing::router_seed;
+use crate::transport::connection::{Dialer, LaneChoice};
+use evenkeel_caller::Target;
+use evenkeel_model::{PartitionId, Place, ShardId};
+use evenkeel_wire::message::{AcceptLoss, LossAccepted};
+use evenkeel_wire::{RefusalCode, decode, encode};
+use std::sync::Arc;
+
+/// Lets the only copy of a partition go on without what it lacks; yields what that is, in words for
+/// a person.
+///
+/// # Errors
+/// [`Error::Seeds`] if no node answers; [`Error::Invalid`] if nothing is lost, or other copies have it.
+pub async fn accept_loss(config: ClientConfig, partition: PartitionId) -> Result<String, Error> {
+    let dialer = dialer(&config, Arc::default())?;
+    let mut seeds = Vec::new();
+    'seeds: for seed in &config.seeds {
+        let addresses = router_seed::nodes(seed).await.unwrap_or_else(|failure| {
+            seeds.push(failure);
+            Vec::new()
+        });
+        for address in addresses {
+            match dialer.dial(&address).await {
+                // The dialer has learnt from it where all nodes are.
+                Ok(_) => break 'seeds,
+                Err(failure) => seeds.push(SeedFailure { address, reason: failure.to_string() }),
+            }
+        }
+    }
+    let nodes = dialer.nodes();
+    if nodes.is_empty() {
+        return Err(Error::Seeds { seeds });
+    }
+    let shards =
+        nodes.iter().flat_map(|node| (0..node.shards).map(move |shard| Target::of(node, ShardId(shard))));
+    let mut answer = Err(Error::invalid(format!("no replica of partition {partition} has lost data")));
+    for target in shards.flatten() {
+        match ask(&dialer, &target, partition).await {
+            Ok(None) => {}
+            Ok(Some(lost)) => return Ok(lost),
+            Err(error) => answer = Err(error),
+        }
+    }
+    answer
+}
+
+/// Asks one shard; yields nothing if it has no copy that lacks anything.
+async fn ask(dialer: &Dialer, target: &Target, partition: PartitionId) -> Result<Option<String>, Error> {
+    let Target { place: Place { node, shard }, address, .. } = target;
+    let unavailable = |reason: String| Error::Unavailable {
+        message: format!("node {node}, shard {shard} at {address}: {reason}"),
+    };
+    let dialed = dialer.dial(address).await;
+    let connection = dialed.map_err(|failure| unavailable(failure.to_string()))?;
+    // This takes as long as writing the copy down.
+    let encode = |id| encode(&AcceptLoss { partition }, id, 0);
+    let answer = connection.request(LaneChoice::BySize, encode, &mut false).await;
+    let answer = answer.map_err(|lost| unavailable(lost.to_string()))?;
+    match refusal(&answer) {
+        Some((Some(RefusalCode::WrongPartition), _)) => Ok(None),
+        Some((code, message)) => Err(Error::refused(code, message)),
+        None => {
+            let accepted = decode::<LossAccepted>(&answer).map_err(Error::internal)?;
+            Ok(Some(accepted.lost.as_str().to_owned()))
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Partitions and nodes as the catalogue lists them. That is for operators, and read when they ask; requests for items look up.
+
+use crate::client::Inner;
+use crate::error::Error;
+use crate::routing::catalogue::of_table;
+use evenkeel_caller::{Route, Target};
+use evenkeel_model::catalogue::{NodeRow, PartitionRow, nodes_prefix, partitions_prefix};
+use evenkeel_model::{PartitionId, TableId};
+use evenkeel_wire::message::NodeAddress;
+use std::collections::BTreeMap;
+use tokio::time::Instant;
+
+impl Inner {
+    /// All nodes. For addresses the word of a node counts, because it is newer than its row.
+    pub(crate) async fn listed_nodes(&self, deadline: Instant) -> Result<Vec<NodeAddress>, Error> {
+        let mut nodes = self.links.dialer().nodes();
+        let (rows, _) = self.read_rows(nodes_prefix(), None, deadline, NodeRow::from_attributes).await?;
+        for NodeRow { id, zone, host, port_base, shards, .. } in rows {
+            if !nodes.iter().any(|node| node.id == id) {
+                nodes.push(NodeAddress { id, zone, host, port_base, shards });
+            }
+        }
+        Ok(nodes)
+    }
+
+    /// The partitions of a table, or all of them; by table and key. Those on nodes that nobody lists are left out.
+    pub(crate) async fn listed_partitions(
+        &self,
+        table: Option<TableId>,
+        deadline: Instant,
+    ) -> Result<Vec<Route>, Error> {
+        let filter = table.map(of_table);
+        let convert = PartitionRow::from_attributes;
+        let (rows, _) = self.read_rows(partitions_prefix(), filter.as_deref(), deadline, convert).await?;
+        let nodes = self.listed_nodes(deadline).await?;
+        let mut routes = BTreeMap::new();
+        for row in rows {
+            if let Some(route) = Route::of_row(row, |place| Target::find(&nodes, place)) {
+                // Rows come by id. If a partition was split meanwhile, its left half follows, and begins where it began.
+                routes.insert((route.table, route.lower.clone()), route);
+            }
+        }
+        if table.is_none() && !routes.values().any(|route| route.partition == PartitionId::CATALOGUE) {
+            let catalogue = self.catalogue(None).await?;
+            routes.insert((catalogue.table, Vec::new()), Route::clone(&catalogue));
+        }
+        Ok(routes.into_values().collect())
+    }
+}

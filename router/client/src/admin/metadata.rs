@@ -1,0 +1,142 @@
+//! What metadata servers say to operators: how they are, and where a key is.
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::routing::attempt::ask_once;
+use evenkeel_caller::Target;
+use evenkeel_model::ShardId;
+use evenkeel_wire::message::{
+    AskMetadata, LookUp, LookUps, LookedUp, MetadataServer, MetadataState, Sought, Whereabouts,
+};
+use evenkeel_wire::{Frame, Kind, Message, decode};
+
+/// A metadata server, or another core of a node, and what it says about itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MetadataReport {
+    /// Where it is.
+    pub server: MetadataServer,
+    /// What it says, or why it says nothing.
+    pub state: Result<MetadataState, String>,
+}
+
+impl Client {
+    /// Asks every metadata server how it is. A node says where they are.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if no node does, as those of an earlier version.
+    pub async fn metadata_servers(&self) -> Result<Vec<MetadataReport>, Error> {
+        let mut reason = "no node is known".to_owned();
+        let nodes = self.inner().links.dialer().nodes();
+        let mut cores: Vec<Target> = nodes.iter().filter_map(|node| Target::of(node, ShardId(0))).collect();
+        cores.sort_by_key(|core| !self.inner().is_usable(core));
+        for core in &cores {
+            match self.metadata_state(&at(core)).await {
+                Ok(state) => return self.metadata_reports(state.servers).await,
+                Err(refused) => reason = refused,
+            }
+        }
+        let message = format!("cannot get the metadata server list from any node: {reason}");
+        Err(Error::Unavailable { message })
+    }
+
+    /// Asks every core of every node, whether it serves metadata or not. Each has counted the requests for items that have
+    /// reached it.
+    ///
+    /// # Errors
+    /// [`Error::Internal`] if the program is about to end.
+    pub async fn metadata_on_cores(&self) -> Result<Vec<MetadataReport>, Error> {
+        let nodes = self.inner().links.dialer().nodes();
+        let cores =
+            nodes.iter().flat_map(|node| (0..node.shards).map(move |shard| Target::of(node, ShardId(shard))));
+        self.metadata_reports(cores.flatten().map(|core| at(&core)).collect()).await
+    }
+
+    /// What a metadata server says of the partition that owns an encoded key; nothing if it knows none.
+    ///
+    /// # Errors
+    /// Why it says nothing, in words.
+    pub async fn whereabouts(
+        &self,
+        server: &MetadataServer,
+        table: &str,
+        key: &[u8],
+    ) -> Result<Option<Whereabouts>, String> {
+        let asked = vec![LookUp { table, sought: Sought::Owner, key }];
+        let frame = self.ask_server(server, &LookUps { is_sure: false, asked }, Kind::LookedUp).await?;
+        let told = decode::<LookedUp>(&frame).map_err(|error| error.to_string())?;
+        Ok(told.answers.first().and_then(|answer| answer.route.as_ref()).map(Whereabouts::from))
+    }
+
+    /// Asks all of them at the same time; the reports have their order.
+    async fn metadata_reports(&self, servers: Vec<MetadataServer>) -> Result<Vec<MetadataReport>, Error> {
+        let ask = |server: MetadataServer| {
+            let client = self.clone();
+            tokio::spawn(async move {
+                let state = client.metadata_state(&server).await;
+                MetadataReport { server, state }
+            })
+        };
+        let asked: Vec<_> = servers.into_iter().map(ask).collect();
+        let mut reports = Vec::with_capacity(asked.len());
+        for report in asked {
+            reports.push(report.await.map_err(Error::internal)?);
+        }
+        Ok(reports)
+    }
+
+    async fn metadata_state(&self, server: &MetadataServer) -> Result<MetadataState, String> {
+        let frame = self.ask_server(server, &AskMetadata {}, Kind::MetadataState).await?;
+        decode::<MetadataState>(&frame).map(MetadataState::from).map_err(|error| error.to_string())
+    }
+
+    async fn ask_server<M: Message>(
+        &self,
+        server: &MetadataServer,
+        question: &M,
+        wanted: Kind,
+    ) -> Result<Frame, String> {
+        let links = &self.inner().links;
+        let link = match server.place {
+            Some(place) => {
+                let unheard = || Target { place, address: server.address.as_str().into(), zone: "".into() };
+                links.link(&links.dialer().target(place).unwrap_or_else(unheard))
+            }
+            None => links.apart(&server.address),
+        };
+        ask_once(&link, question, wanted).await
+    }
+}
+
+/// A core as one names a metadata server.
+fn at(core: &Target) -> MetadataServer {
+    MetadataServer { address: core.address.to_string(), place: Some(core.place) }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::admin::tables::CreateTable;
+    use crate::testing::Cluster;
+    use evenkeel_model::{KeyType, NodeId};
+
+    #[tokio::test]
+    async fn every_server_and_every_core_says_how_it_is() {
+        let cluster = Cluster::with_nodes(2);
+        let client = cluster.client().await;
+        client.create_table(CreateTable::with_keys("berths", ("port", KeyType::S), None)).await.unwrap();
+        let servers = client.metadata_servers().await.unwrap();
+        assert_eq!(servers.len(), 1, "{servers:?}");
+        let state = servers[0].state.as_ref().unwrap();
+        assert!(state.is_whole && state.tables == 1, "{state:?}");
+        let cores = client.metadata_on_cores().await.unwrap();
+        let nodes: Vec<_> =
+            cores.iter().filter_map(|core| core.server.place).map(|place| place.node).collect();
+        assert_eq!(nodes, [NodeId(1), NodeId(2)]);
+        assert!(cores.iter().all(|core| core.state.is_ok()), "{cores:?}");
+
+        let told = client.whereabouts(&servers[0].server, "berths", b"").await.unwrap().unwrap();
+        assert!(told.lower.is_empty() && told.copies.len() == 1, "{told:?}");
+        assert_eq!(client.whereabouts(&servers[0].server, "piers", b"").await, Ok(None));
+        let refused = client.whereabouts(&cores[1].server, "berths", b"").await.unwrap_err();
+        assert!(refused.contains("serves no metadata"), "{refused}");
+    }
+}

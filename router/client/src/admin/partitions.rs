@@ -1,0 +1,397 @@
+//! Partitions for operators: their replicas, how far each has come, and whether they hold the same.
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::limits::PARTITIONS_ASKED_MAX;
+use crate::routing::attempt::leader;
+use evenkeel_caller::{Replicas, Route, Target};
+use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, TableRow, partition_key, tables_prefix};
+use evenkeel_model::{
+    Ballot, Generation, MemberKind, NodeId, PartitionId, Place, Seat, ShardId, Slot, TableId,
+};
+use evenkeel_wire::message::{
+    ArchivedCompared, ArchivedDiffering, AskSettings, ComparePartition, Compared, KnownSettings,
+    PartitionState, ReplicaState,
+};
+use evenkeel_wire::{Frame, Kind, Message, decode};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+/// Polling interval while a comparison is under way.
+const COMPARISON_LOOKED_AT: Duration = Duration::from_millis(200);
+/// How long a partition may go without a leader that answers before its comparison is given up; an election takes less.
+const COMPARISON_PATIENCE: Duration = Duration::from_secs(30);
+/// How often a comparison is tried if it cannot be finished.
+const COMPARISONS_MAX: u32 = 3;
+
+/// Where a replica is, and what it keeps.
+type Located = (Target, MemberKind);
+
+/// A partition and its replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionDescription {
+    /// Which one.
+    pub partition: PartitionId,
+    /// Its generation.
+    pub generation: Generation,
+    /// The name of its table; empty for the catalogue.
+    pub table: String,
+    /// The least encoded key that it owns.
+    pub lower: Vec<u8>,
+    /// The least encoded key behind it; nothing for the last partition.
+    pub upper: Option<Vec<u8>>,
+    /// Its replicas, as the one that leads names them. If none leads, those that the catalogue lists.
+    pub replicas: Vec<ReplicaDescription>,
+}
+
+/// A replica, and what it says about itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaDescription {
+    /// Its node.
+    pub node: NodeId,
+    /// Its shard.
+    pub shard: ShardId,
+    /// The node's availability zone.
+    pub zone: String,
+    /// What it keeps.
+    pub kind: MemberKind,
+    /// What it says, or why it says nothing.
+    pub state: Result<ReplicaReport, String>,
+}
+
+/// What a replica says about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaReport {
+    /// Its number in the group.
+    pub member: u32,
+    /// Whether it leads.
+    pub leads: bool,
+    /// Whether it is sure that it leads, and so answers reads.
+    pub leased: bool,
+    /// Who leads, as far as it knows.
+    pub leader: Option<Place>,
+    /// The greatest ballot it has promised.
+    pub ballot: Ballot,
+    /// The last slot that is applied.
+    pub applied: Slot,
+    /// The last slot of its log.
+    pub end: Slot,
+    /// The last mark of the log at which a merge has ended since its node's start, and the hash of the content there.
+    /// The hash is equal for all replicas whose merges have ended at the same mark.
+    pub mark: Option<(Slot, u128)>,
+    /// Its items.
+    pub items: u64,
+    /// Their size by DynamoDB's rules, in bytes.
+    pub bytes: u64,
+}
+
+/// How far a comparison of a partition's replicas has come, and what it has found.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaComparison {
+    /// Whether it is over.
+    pub is_over: bool,
+    /// The slot at which replicas are compared; 0 before there is one.
+    pub mark: Slot,
+    /// How many replicas have reported what they hold there, and how many are compared.
+    pub merged: (u32, u32),
+    /// Replicas that differ from the leader, by their members' numbers.
+    pub differences: Vec<ReplicaDifference>,
+    /// The members that copy their content again, because it differs from that of most.
+    pub copying: Vec<u32>,
+    /// Why it could not be finished, if so.
+    pub failure: Option<String>,
+}
+
+/// Two replicas that do not hold the same.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaDifference {
+    /// The member that leads.
+    pub leader: u32,
+    /// The other one.
+    pub member: u32,
+    /// The ranges of encoded keys that hold all that differs, each with its end, if it has one.
+    pub ranges: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+impl PartitionDescription {
+    /// How many slots a replica is behind the one that has applied most.
+    pub fn lag(&self, report: &ReplicaReport) -> u64 {
+        let reports = self.replicas.iter().filter_map(|replica| replica.state.as_ref().ok());
+        reports.map(|report| report.applied.0).max().unwrap_or(0).saturating_sub(report.applied.0)
+    }
+}
+
+impl Client {
+    /// All partitions with the reports of their replicas: the catalogue's first, the others by number. For a replica
+    /// that cannot be asked, the reason is given.
+    ///
+    /// # Errors
+    /// Failures to read the catalogue.
+    pub async fn partitions(&self) -> Result<Vec<PartitionDescription>, Error> {
+        let (inner, deadline) = (self.inner(), self.deadline());
+        let tables = inner.read_rows(tables_prefix(), None, deadline, TableRow::from_attributes).await?.0;
+        let names = tables.into_iter().map(|table| (table.id, table.name));
+        let names: HashMap<TableId, String> = names.chain([(TableId::CATALOGUE, String::new())]).collect();
+        let routes = inner.listed_partitions(None, deadline).await?;
+        // A table without a name is being made, or deleted.
+        let named = |route: Route| Some((names.get(&route.table).cloned()?, route));
+        let mut found = self.described(routes.into_iter().filter_map(named).collect()).await?;
+        found.sort_by_key(|partition| partition.partition);
+        Ok(found)
+    }
+
+    /// The names of the tables that these partitions belong to, as far as the catalogue lists them.
+    ///
+    /// # Errors
+    /// Failures to read the catalogue.
+    pub async fn tables_of(&self, partitions: &[PartitionId]) -> Result<BTreeSet<String>, Error> {
+        let mut ids = HashSet::new();
+        for partition in partitions {
+            let rows = self.catalogue_rows(partition_key(*partition), PartitionRow::from_attributes).await?;
+            ids.extend(rows.iter().filter(|row| row.id == *partition).map(|row| row.table));
+        }
+        let tables = self.tables().await?.into_iter().filter(|table| ids.contains(&table.id));
+        Ok(tables.map(|table| table.name).collect())
+    }
+
+    /// The partitions of a table with the reports of their replicas, in the order of their keys.
+    ///
+    /// # Errors
+    /// [`Error::TableNotFound`], and failures to read the catalogue.
+    pub async fn table_partitions(&self, table: &str) -> Result<Vec<PartitionDescription>, Error> {
+        let TableRow { id, name, .. } = self.describe_table(table).await?;
+        let routes = self.inner().listed_partitions(Some(id), self.deadline()).await?;
+        let mut found =
+            self.described(routes.into_iter().map(|route| (name.clone(), route)).collect()).await?;
+        found.sort_by(|one, other| one.lower.cmp(&other.lower));
+        Ok(found)
+    }
+
+    /// Asks the replicas of these partitions, each with the name of its table; a limited number at the same time.
+    async fn described(&self, routes: Vec<(String, Route)>) -> Result<Vec<PartitionDescription>, Error> {
+        let (mut asked, mut found) = (JoinSet::new(), Vec::with_capacity(routes.len()));
+        for (table, route) in routes {
+            if asked.len() >= PARTITIONS_ASKED_MAX {
+                found.extend(asked.join_next().await.transpose().map_err(Error::internal)?);
+            }
+            let client = self.clone();
+            asked.spawn(async move { client.describe(table, route).await });
+        }
+        found.extend(asked.join_all().await);
+        Ok(found)
+    }
+
+    /// Asks the replicas of a partition, side by side. The catalogue lists new ones a moment after they have come, so the
+    /// word of a leader counts more. Nobody waits for replicas that it no longer has.
+    async fn describe(&self, table: String, route: Route) -> PartitionDescription {
+        let Route { partition, generation, lower, upper, replicas, .. } = route;
+        let mut members = listed(&replicas);
+        let mut asking = JoinSet::new();
+        // Nothing for those that have not answered yet.
+        let mut said: HashMap<Place, Option<Result<ReplicaReport, String>>> = HashMap::new();
+        loop {
+            for (target, _) in &members {
+                said.entry(target.place).or_insert_with(|| {
+                    let (client, target) = (self.clone(), target.clone());
+                    let question = PartitionState { partition, generation };
+                    let ask = async move { (target.place, client.replica_state(&target, &question).await) };
+                    asking.spawn(ask);
+                    None
+                });
+            }
+            if members.iter().all(|(target, _)| said[&target.place].is_some()) {
+                break;
+            }
+            let Some(Ok((place, answer))) = asking.join_next().await else { break };
+            if let Ok((_, seats)) = &answer
+                && let Some(located) = self.locate(seats, &members)
+            {
+                members = located;
+            }
+            said.insert(place, Some(answer.map(|(report, _)| report)));
+        }
+        let replica = |(Target { place, zone, .. }, kind): Located| {
+            let state = said.remove(&place).flatten();
+            let state = state.unwrap_or_else(|| Err("the client's runtime has shut down".to_owned()));
+            ReplicaDescription { node: place.node, shard: place.shard, zone: zone.to_string(), kind, state }
+        };
+        let replicas = members.into_iter().map(replica).collect();
+        PartitionDescription { partition, generation, table, lower, upper, replicas }
+    }
+
+    /// What one replica says about itself now. If it is sure that it leads, it also names the members of its group.
+    ///
+    /// # Errors
+    /// Why it says nothing.
+    pub async fn replica(
+        &self,
+        partition: PartitionId,
+        generation: Generation,
+        at: Place,
+    ) -> Result<(ReplicaReport, Vec<Seat>), String> {
+        let target = self.inner().target(at).ok_or_else(|| format!("the address of {at} is unknown"))?;
+        self.replica_state(&target, &PartitionState { partition, generation }).await
+    }
+
+    /// Where the members are that a leader names, copies first. Nothing if it names none, or if nobody has heard of one of
+    /// their nodes yet.
+    fn locate(&self, seats: &[Seat], listed: &[Located]) -> Option<Vec<Located>> {
+        let locate = |seat: &Seat| {
+            let known = listed.iter().find(|(target, _)| target.place == seat.place);
+            let known = known.map(|(target, _)| target.clone());
+            Some((known.or_else(|| self.inner().target(seat.place))?, seat.kind))
+        };
+        let mut located: Vec<Located> = seats.iter().map(locate).collect::<Option<_>>()?;
+        located.sort_by_key(|(_, kind)| *kind);
+        (!located.is_empty()).then_some(located)
+    }
+
+    /// Compares the replicas of a partition, and lets those that differ from most copy again; `progress` is told how
+    /// far this has come. For a large partition it takes as long as a merge.
+    ///
+    /// # Errors
+    /// If there is no such partition, or nobody leads it for too long.
+    pub async fn compare_replicas(
+        &self,
+        partition: PartitionId,
+        mut progress: impl FnMut(&ReplicaComparison),
+    ) -> Result<ReplicaComparison, Error> {
+        let (mut begun, mut number, mut heard) = (0, None, Instant::now());
+        loop {
+            let comparing = match self.route_of(partition).await {
+                Ok(route) => self.comparison(&route, number.is_none()).await,
+                Err(error @ Error::Invalid { .. }) => return Err(error),
+                Err(error) => Err(error.to_string()),
+            };
+            match comparing {
+                Ok((asked, _)) if number.is_some_and(|number| number != asked) => number = None,
+                Ok((asked, comparison)) => {
+                    heard = Instant::now();
+                    begun += u32::from(number.replace(asked).is_none());
+                    progress(&comparison);
+                    if comparison.is_over && (comparison.failure.is_none() || begun >= COMPARISONS_MAX) {
+                        return Ok(comparison);
+                    }
+                    if comparison.is_over {
+                        number = None;
+                    }
+                }
+                Err(message) if heard.elapsed() > COMPARISON_PATIENCE => {
+                    return Err(Error::Unavailable { message });
+                }
+                Err(_) => number = None,
+            }
+            sleep(COMPARISON_LOOKED_AT).await;
+        }
+    }
+
+    /// What the group of a partition knows of its table.
+    ///
+    /// # Errors
+    /// If there is no such partition, or nobody who leads it answers.
+    pub async fn partition_settings(&self, partition: PartitionId) -> Result<PartitionSettings, Error> {
+        let route = self.route_of(partition).await?;
+        let question = AskSettings { partition, generation: route.generation };
+        let answer = self.ask_leader(&route, &question, Kind::KnownSettings).await;
+        let frame = answer.map_err(|message| Error::Unavailable { message })?;
+        let known = decode::<KnownSettings>(&frame).map_err(Error::internal)?;
+        Ok((&known.settings).into())
+    }
+
+    /// The way to a partition, by its row.
+    pub(crate) async fn route_of(&self, partition: PartitionId) -> Result<Route, Error> {
+        let (inner, deadline) = (self.inner(), self.deadline());
+        let (prefix, convert) = (partition_key(partition), PartitionRow::from_attributes);
+        let (rows, _) = inner.read_rows(prefix, None, deadline, convert).await?;
+        match rows.into_iter().find(|row| row.id == partition) {
+            Some(row) => {
+                let nodes = inner.listed_nodes(deadline).await?;
+                let route = Route::of_row(row, |place| Target::find(&nodes, place));
+                let message = format!("partition {partition} is on nodes that the cluster does not list");
+                route.ok_or(Error::Unavailable { message })
+            }
+            None if partition == PartitionId::CATALOGUE => Ok(Route::clone(&*inner.catalogue(None).await?)),
+            None => Err(Error::invalid(format!("there is no partition {partition}"))),
+        }
+    }
+
+    /// The last comparison of a partition's leader, with its number.
+    async fn comparison(&self, route: &Route, begin: bool) -> Result<(u64, ReplicaComparison), String> {
+        let question = ComparePartition { partition: route.partition, generation: route.generation, begin };
+        let frame = self.ask_leader(route, &question, Kind::Compared).await?;
+        let compared = decode::<Compared>(&frame).map_err(|error| error.to_string())?;
+        Ok((compared.number.into(), read_comparison(compared)))
+    }
+
+    /// Asks the replicas of a partition one after the other, until the one that leads answers.
+    pub(crate) async fn ask_leader<M: Message>(
+        &self,
+        route: &Route,
+        question: &M,
+        wanted: Kind,
+    ) -> Result<Frame, String> {
+        let mut reason = "it has no replicas".to_owned();
+        for target in route.replicas.targets() {
+            match self.inner().ask_replica(target, question, wanted).await {
+                Ok(frame) => return Ok(frame),
+                Err(refused) => reason = refused,
+            }
+        }
+        Err(format!("the leader of partition {} is unreachable: {reason}", route.partition))
+    }
+
+    /// What a replica says about itself. If it leads, it also names the members of its group.
+    async fn replica_state(
+        &self,
+        target: &Target,
+        question: &PartitionState,
+    ) -> Result<(ReplicaReport, Vec<Seat>), String> {
+        let frame = self.inner().ask_replica(target, question, Kind::ReplicaState).await?;
+        let state = decode::<ReplicaState>(&frame).map_err(|error| error.to_string())?;
+        let named = state.redirect.members.seats.iter().filter(|_| state.leased);
+        let report = ReplicaReport {
+            member: state.member.into(),
+            leads: state.leads,
+            leased: state.leased,
+            leader: leader(&state.redirect),
+            ballot: (&state.ballot).into(),
+            applied: (&state.applied).into(),
+            end: (&state.end).into(),
+            mark: Some((Slot::from(&state.marked), state.content_hash.into()))
+                .filter(|mark| mark.0 > Slot(0)),
+            items: state.items.into(),
+            bytes: state.bytes.into(),
+        };
+        Ok((report, named.map(Seat::from).collect()))
+    }
+}
+
+/// The replicas that the catalogue lists, copies first.
+fn listed(replicas: &Replicas) -> Vec<Located> {
+    let copies = replicas.copies().len();
+    let kind = |at: usize| if at < copies { MemberKind::Storage } else { MemberKind::Log };
+    let targets = replicas.targets().iter().enumerate();
+    targets.map(|(at, target)| (target.clone(), kind(at))).collect()
+}
+
+fn read_comparison(compared: &ArchivedCompared) -> ReplicaComparison {
+    let difference = |differing: &ArchivedDiffering| ReplicaDifference {
+        leader: differing.leader.into(),
+        member: differing.member.into(),
+        ranges: differing
+            .ranges
+            .iter()
+            .map(|range| (range.lower.to_vec(), range.upper.as_ref().map(|upper| upper.to_vec())))
+            .collect(),
+    };
+    ReplicaComparison {
+        is_over: compared.is_over,
+        mark: (&compared.mark).into(),
+        merged: (compared.merged_count.into(), compared.member_count.into()),
+        differences: compared.differences.iter().map(difference).collect(),
+        copying: compared.copying.iter().map(|&member| member.into()).collect(),
+        failure: compared.failure.as_ref().map(|failure| failure.to_string()),
+    }
+}

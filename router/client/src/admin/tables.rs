@@ -1,0 +1,421 @@
+//! Operations on tables: the control plane beside partition 0, and the catalogue read as a table.
+
+use crate::api::attributes::Bounds;
+use crate::api::encoded::{Consistency, Owner, RangeRequest};
+use crate::api::table_lookup::name_of;
+use crate::client::Client;
+use crate::error::Error;
+use crate::limits::{HEARD_LATELY, PARTITIONS_COUNTED_MAX};
+use crate::routing::call::{Request, Seeks};
+use crate::routing::catalogue::catalogue_table;
+use crate::routing::fan_out::ask_each;
+use crate::transport::connection::LaneChoice;
+use bytes::Bytes;
+use evenkeel_caller::{Effect, Route};
+use evenkeel_model::catalogue::{
+    RowError, SettingsChange, TableRow, TableStatus, Throughput, is_hidden, table_key, tables_prefix,
+};
+use evenkeel_model::key::{decode_key, successor};
+use evenkeel_model::{Attributes, ItemView, KeyAttribute, KeySchema, KeyType, KeyValue};
+use evenkeel_wire::message::{self, Billing, PartitionCounts, PartitionStatistics, Sought};
+use evenkeel_wire::{DecodeError, Frame, decode, encode};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// A table to be made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CreateTable {
+    /// Its name.
+    pub name: String,
+    /// What identifies its items.
+    pub schema: KeySchema,
+    /// Provisioned throughput, or nothing for on demand.
+    pub throughput: Option<Throughput>,
+    /// Whether deleting it shall be refused.
+    pub deletion_protection: bool,
+    /// Keys and values of its tags.
+    pub tags: Vec<(String, String)>,
+}
+
+impl CreateTable {
+    /// A table without tags, on demand and not protected.
+    pub fn new(name: impl Into<String>, schema: KeySchema) -> CreateTable {
+        let name = name.into();
+        CreateTable { name, schema, throughput: None, deletion_protection: false, tags: Vec::new() }
+    }
+
+    /// As [`CreateTable::new`], with the names and types of the key attributes: the partition key and, if items shall
+    /// have one, the sort key.
+    pub fn with_keys(
+        name: impl Into<String>,
+        partition: (&str, KeyType),
+        sort: Option<(&str, KeyType)>,
+    ) -> CreateTable {
+        let attribute = |(name, key_type): (&str, KeyType)| KeyAttribute { name: name.to_owned(), key_type };
+        CreateTable::new(name, KeySchema { partition: attribute(partition), sort: sort.map(attribute) })
+    }
+}
+
+/// A change of a table; whatever is left out stays as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TableChange {
+    /// Provisioned throughput, or on demand: `Some(None)`.
+    pub throughput: Option<Option<Throughput>>,
+    /// Whether deleting it shall be refused.
+    pub deletion_protection: Option<bool>,
+    /// Tags to be set, by key and value.
+    pub tags_set: Vec<(String, String)>,
+    /// Keys of tags to be removed; those that are not there are ignored.
+    pub tags_removed: Vec<String>,
+}
+
+/// Pause between two looks at a table that is being made or deleted.
+const TABLE_PAUSE: Duration = Duration::from_millis(50);
+
+/// The keys of a table, as errors name them.
+fn shown(schema: &KeySchema) -> String {
+    let one = |key: &KeyAttribute| format!("{} ({})", key.name, key.key_type.name());
+    match &schema.sort {
+        None => format!("the key {}", one(&schema.partition)),
+        Some(sort) => format!("the keys {} and {}", one(&schema.partition), one(sort)),
+    }
+}
+
+pub(crate) fn billing(throughput: Option<Throughput>) -> Billing {
+    match throughput {
+        None => Billing::OnDemand,
+        Some(Throughput { read_units, write_units }) => Billing::Provisioned(read_units, write_units),
+    }
+}
+
+impl CreateTable {
+    /// The request that makes it.
+    pub(crate) fn into_message(self) -> message::CreateTable {
+        message::CreateTable {
+            name: name_of(&self.name).to_owned(),
+            schema: self.schema,
+            billing: billing(self.throughput),
+            deletion_protection: self.deletion_protection,
+            tags: self.tags,
+        }
+    }
+}
+
+impl TableChange {
+    /// The request that changes the table of this name.
+    pub(crate) fn into_message(self, name: &str) -> message::UpdateTable {
+        message::UpdateTable {
+            name: name_of(name).to_owned(),
+            billing: self.throughput.map(billing),
+            deletion_protection: self.deletion_protection,
+            tags_set: self.tags_set,
+            tags_removed: self.tags_removed,
+        }
+    }
+}
+
+impl Client {
+    /// Makes a table. When this returns, the table is being created or already active; the row says
+    /// which.
+    ///
+    /// # Errors
+    /// [`Error::TableExists`], [`Error::Invalid`], and the others of writes.
+    pub async fn create_table(&self, table: CreateTable) -> Result<TableRow, Error> {
+        self.create_table_with(table, SettingsChange::default()).await
+    }
+
+    /// Makes a table that has settings from the start.
+    ///
+    /// # Errors
+    /// Those of [`Client::create_table`].
+    pub async fn create_table_with(
+        &self,
+        table: CreateTable,
+        settings: SettingsChange,
+    ) -> Result<TableRow, Error> {
+        let (table, deadline) = (table.into_message(), self.deadline());
+        // Nodes of earlier builds know the plain request only.
+        let row = match settings == SettingsChange::default() {
+            true => self.inner().call(&table, deadline).await?,
+            false => self.inner().call(&message::CreateTableWith { table, settings }, deadline).await?,
+        };
+        table_row(&row)
+    }
+
+    /// Makes a table and waits until it is active. One that is there is left as it is, if it has the same keys.
+    ///
+    /// # Errors
+    /// [`Error::TableExists`] if it has other keys; those of [`Client::create_table`].
+    pub async fn create_table_if_missing(&self, table: CreateTable) -> Result<(), Error> {
+        let deadline = self.deadline();
+        let client = self.until(deadline);
+        loop {
+            let state = match client.describe_table(&table.name).await {
+                Ok(row) if row.status == TableStatus::Deleting => "deleted",
+                Ok(row) if row.schema != table.schema => {
+                    let [found, wanted] = [&row.schema, &table.schema].map(shown);
+                    let message = format!("{} has {found}, not {wanted}", table.name);
+                    return Err(Error::TableExists { message });
+                }
+                Ok(row) if row.status == TableStatus::Active => return Ok(()),
+                Ok(_) => "created",
+                Err(Error::TableNotFound { .. }) => match client.create_table(table.clone()).await {
+                    Ok(row) if row.status == TableStatus::Active => return Ok(()),
+                    // Somebody else may make it at the same moment.
+                    Ok(_) | Err(Error::TableExists { .. }) => "created",
+                    Err(error) => return Err(error),
+                },
+                Err(error) => return Err(error),
+            };
+            if Instant::now() + TABLE_PAUSE >= deadline {
+                return Err(Error::TableInUse { message: format!("{} is still being {state}", table.name) });
+            }
+            sleep(TABLE_PAUSE).await;
+        }
+    }
+
+    /// Changes a table; yields its row.
+    ///
+    /// # Errors
+    /// [`Error::TableNotFound`], [`Error::TableInUse`], [`Error::Invalid`], and the others of writes.
+    pub async fn update_table(&self, name: &str, change: TableChange) -> Result<TableRow, Error> {
+        self.update_table_with(name, change, SettingsChange::default()).await
+    }
+
+    /// Changes a table and its settings; yields its row.
+    ///
+    /// # Errors
+    /// Those of [`Client::update_table`].
+    pub async fn update_table_with(
+        &self,
+        name: &str,
+        change: TableChange,
+        settings: SettingsChange,
+    ) -> Result<TableRow, Error> {
+        let change = change.into_message(name);
+        match settings == SettingsChange::default() {
+            true => self.change(name, &change).await,
+            false => self.change(name, &message::UpdateTableWith { change, settings }).await,
+        }
+    }
+
+    /// Deletes a table and what it holds. The row returned is that of a table being deleted.
+    ///
+    /// # Errors
+    /// [`Error::TableNotFound`], [`Error::TableInUse`], [`Error::Protected`], and the others of writes.
+    pub async fn delete_table(&self, name: &str) -> Result<TableRow, Error> {
+        self.change(name, &message::DeleteTable { name: name_of(name).to_owned() }).await
+    }
+
+    /// Asks the control plane to change the table of this name.
+    pub(crate) async fn change<R>(&self, name: &str, request: &R) -> Result<TableRow, Error>
+    where
+        R: Request<Answer = Bytes>,
+    {
+        let result = self.inner().call(request, self.deadline()).await;
+        let row = result.map_err(|error| match error {
+            Error::TableNotFound { .. } => Error::TableNotFound { table: name.to_owned() },
+            other => other,
+        })?;
+        table_row(&row)
+    }
+
+    /// The table's current row in the catalogue, whatever its status.
+    ///
+    /// # Errors
+    /// [`Error::TableNotFound`], and those of reads.
+    pub async fn describe_table(&self, name: &str) -> Result<TableRow, Error> {
+        match self.get_encoded(catalogue_table(), &table_key(name_of(name)), Consistency::Strong).await? {
+            Some(row) => table_row(&row),
+            None => Err(Error::TableNotFound { table: name.to_owned() }),
+        }
+    }
+
+    /// At most `limit` names of tables in order, beginning behind `after`, and whether there are more. Tables that the cluster
+    /// has made for itself, such as those of indexes, are not among them.
+    ///
+    /// # Errors
+    /// Those of reads.
+    pub async fn list_tables(&self, after: Option<&str>, limit: usize) -> Result<(Vec<String>, bool), Error> {
+        let prefix = tables_prefix();
+        // One more than asked for tells whether there are more.
+        let wanted = limit.saturating_add(1);
+        let mut rest = RangeRequest {
+            upper: successor(&prefix),
+            lower: after.map_or(prefix, |name| [&table_key(name)[..], &[0]].concat()),
+            consistency: Consistency::Strong,
+            reverse: false,
+            items_max: 0,
+            bytes_max: u32::MAX,
+            filter: None,
+        };
+        let mut names = Vec::new();
+        loop {
+            rest.items_max = u32::try_from(wanted - names.len()).unwrap_or(u32::MAX);
+            let page = self.range_encoded(catalogue_table(), &rest).await?;
+            for (key, _) in page.rows() {
+                names.extend(Some(table_name(key)?).filter(|name| !is_hidden(name)));
+            }
+            if let Some(last) = page.last_key().filter(|_| page.more && names.len() < wanted) {
+                rest.lower = [last, &[0]].concat();
+                continue;
+            }
+            let more = names.len() > limit;
+            names.truncate(limit);
+            return Ok((names, more));
+        }
+    }
+
+    /// All tables, by name, whatever their status.
+    ///
+    /// # Errors
+    /// Those of reads.
+    pub async fn tables(&self) -> Result<Vec<TableRow>, Error> {
+        self.catalogue_rows(tables_prefix(), TableRow::from_attributes).await
+    }
+
+    /// The rows of the catalogue whose keys begin like this, in order.
+    pub(crate) async fn catalogue_rows<T>(
+        &self,
+        prefix: Vec<u8>,
+        convert: fn(&Attributes) -> Result<T, RowError>,
+    ) -> Result<Vec<T>, Error> {
+        let mut rest = RangeRequest {
+            upper: successor(&prefix),
+            lower: prefix,
+            consistency: Consistency::Strong,
+            reverse: false,
+            items_max: u32::MAX,
+            bytes_max: u32::MAX,
+            filter: None,
+        };
+        let mut rows = Vec::new();
+        loop {
+            let page = self.range_encoded(catalogue_table(), &rest).await?;
+            for (_, item) in page.rows() {
+                let view = ItemView::parse(item).map_err(Error::internal)?;
+                rows.push(convert(&view.to_attributes()).map_err(Error::internal)?);
+            }
+            match page.last_key().filter(|_| page.more) {
+                Some(last) => rest.lower = [last, &[0]].concat(),
+                None => return Ok(rows),
+            }
+        }
+    }
+
+    /// How many items a table holds, and how many bytes by DynamoDB's size rules. Each partition is asked at a moment of its
+    /// own; if there are many of them, that may be some seconds ago.
+    ///
+    /// # Errors
+    /// Those of reads.
+    pub async fn table_counts(&self, table: &TableRow) -> Result<(u64, u64), Error> {
+        let deadline = self.deadline();
+        let suffices = |asked: Instant, counts: &[(u64, u64)]| {
+            counts.len() > PARTITIONS_COUNTED_MAX && asked.elapsed() < HEARD_LATELY
+        };
+        let ask = self.count_partitions(table, deadline);
+        let counts = self.inner().counts.get(table.id, deadline, suffices, ask).await?;
+        let add = |(items, bytes): (u64, u64), more: &(u64, u64)| {
+            (items.saturating_add(more.0), bytes.saturating_add(more.1))
+        };
+        Ok(counts.iter().fold((0, 0), add))
+    }
+
+    async fn count_partitions(&self, table: &TableRow, deadline: Instant) -> Result<Vec<(u64, u64)>, Error> {
+        let table = Arc::new(table.clone());
+        ask_each(|key| {
+            let (client, table) = (self.clone(), table.clone());
+            async move { client.inner().call(&CountPartition { table: &table, key: &key }, deadline).await }
+        })
+        .await
+    }
+}
+
+pub(crate) fn table_row(item: &[u8]) -> Result<TableRow, Error> {
+    let view = ItemView::parse(item).map_err(Error::internal)?;
+    TableRow::from_attributes(&view.to_attributes()).map_err(Error::internal)
+}
+
+fn table_name(key: &[u8]) -> Result<String, Error> {
+    match decode_key(key) {
+        Some((_, Some(KeyValue::S(name)))) => Ok(name),
+        _ => Err(Error::internal("invalid table key in the catalogue")),
+    }
+}
+
+pub(crate) fn answered_row(frame: &Frame) -> Result<Bytes, DecodeError> {
+    Ok(frame.body.slice_ref(&decode::<message::Table>(frame)?.row))
+}
+
+/// Makes requests to the control plane out of messages: defines what is read from their answers, and how. They are
+/// writes that may not be repeated, unless something else is said.
+macro_rules! control_requests {
+    (as $effect:ident: $($message:ty => $answer:ty, $read:expr);* $(;)?) => {
+        $(impl $crate::routing::call::Request for $message {
+            type Route = ();
+            type Answer = $answer;
+            const EFFECT: evenkeel_caller::Effect = evenkeel_caller::Effect::$effect;
+            const LANE: $crate::transport::connection::LaneChoice = $crate::transport::connection::LaneChoice::BySize;
+
+            fn seeks(&self) -> $crate::routing::call::Seeks<'_> {
+                $crate::routing::call::Seeks::catalogue()
+            }
+
+            fn route(&self, _: &evenkeel_caller::Route) {}
+
+            fn encode(&self, (): &(), request_id: u64, timeout_us: u64) -> bytes::Bytes {
+                evenkeel_wire::encode(self, request_id, timeout_us)
+            }
+
+            fn read(
+                &self,
+                (): &(),
+                frame: &evenkeel_wire::Frame,
+            ) -> Result<$answer, evenkeel_wire::DecodeError> {
+                $read(frame)
+            }
+        })*
+    };
+    ($($requests:tt)*) => { $crate::admin::tables::control_requests!(as Write: $($requests)*); };
+}
+pub(crate) use control_requests;
+
+control_requests!(
+    message::CreateTable => Bytes, answered_row;
+    message::UpdateTable => Bytes, answered_row;
+    message::CreateTableWith => Bytes, answered_row;
+    message::UpdateTableWith => Bytes, answered_row;
+    message::DeleteTable => Bytes, answered_row;
+);
+
+/// Asks the partition that owns a key how many items it holds, and how many bytes; yields also which keys it owns.
+struct CountPartition<'a> {
+    table: &'a TableRow,
+    key: &'a [u8],
+}
+
+impl Request for CountPartition<'_> {
+    type Route = (Owner, Bounds);
+    type Answer = (Bounds, (u64, u64));
+    const EFFECT: Effect = Effect::Read;
+    const LANE: LaneChoice = LaneChoice::BySize;
+
+    fn seeks(&self) -> Seeks<'_> {
+        Seeks { table: self.table, sought: Sought::Owner, key: self.key }
+    }
+
+    fn route(&self, route: &Route) -> Self::Route {
+        (route.into(), (route.lower.clone(), route.upper.clone()))
+    }
+
+    fn encode(&self, (owner, _): &Self::Route, request_id: u64, timeout_us: u64) -> Bytes {
+        let Owner { partition, generation } = *owner;
+        encode(&PartitionStatistics { partition, generation }, request_id, timeout_us)
+    }
+
+    fn read(&self, (_, owned): &Self::Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+        let counts = decode::<PartitionCounts>(frame)?;
+        Ok((owned.clone(), (counts.items.into(), counts.bytes.into())))
+    }
+}

@@ -1,0 +1,299 @@
+//! All users of the API, for programs that verify requests. A signature is checked before anything else is known of its
+//! request, so users are not looked up one by one.
+//!
+//! One question about them stays open at a core that holds the catalogue, and is answered when something differs. Whoever
+//! misses a user has another one asked at once, and waits until the answer is as new as the catalogue was then: a user who
+//! was made a moment ago is never refused. All who miss one meanwhile share the next question, so requests of users who do
+//! not exist, however many, cost one small question at a time.
+
+use crate::admin::users::Users;
+use crate::client::Inner;
+use crate::error::Error;
+use crate::limits::{
+    CATALOGUE_PAUSE_FIRST, CATALOGUE_PAUSE_MAX, CATALOGUE_READ_INTERVAL, CATALOGUE_READ_TIMEOUT, USERS_PAUSE,
+    WATCH_TIMEOUT,
+};
+use crate::routing::attempt::{exchange, microseconds_until, refusal};
+use crate::routing::call::random;
+use crate::transport::connection::LaneChoice;
+use crate::transport::pending::lock;
+use arc_swap::{ArcSwap, Guard};
+use evenkeel_caller::Target;
+use evenkeel_metadata::{Comparison, Map};
+use evenkeel_model::Slot;
+use evenkeel_model::catalogue::users_prefix;
+use evenkeel_model::key::successor;
+use evenkeel_wire::message::{CompareMaps, MapPart, MapsCompared};
+use evenkeel_wire::{decode, encode};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+/// The users, and the means to hear more of them.
+pub(crate) struct Mirror {
+    kept: Mutex<Kept>,
+    users: ArcSwap<Users>,
+    wanted: Notify,
+    begun: AtomicU64,
+    ended: watch::Sender<Ended>,
+}
+
+/// The rows of all users.
+#[derive(Default)]
+struct Kept {
+    map: Map,
+    /// The slot of the catalogue as of which they hold.
+    slot: Slot,
+}
+
+/// How a comparison ended that somebody has wanted.
+#[derive(Clone, Default)]
+struct Ended {
+    number: u64,
+    error: Option<Error>,
+}
+
+/// Compares the rows of all users.
+fn of_users() -> Comparison {
+    let prefix = users_prefix();
+    let upper = successor(&prefix);
+    Comparison::within(MapPart::Rows, prefix, upper)
+}
+
+impl Mirror {
+    pub(crate) fn new() -> Mirror {
+        Mirror {
+            kept: Mutex::default(),
+            users: ArcSwap::default(),
+            wanted: Notify::new(),
+            begun: AtomicU64::new(0),
+            ended: watch::Sender::new(Ended::default()),
+        }
+    }
+
+    /// The users that are known.
+    pub(crate) fn users(&self) -> Guard<Arc<Users>> {
+        self.users.load()
+    }
+
+    /// Waits for a comparison that begins after this call.
+    async fn refresh(&self) -> Result<(), Error> {
+        let number = self.begun.load(Ordering::SeqCst).saturating_add(1);
+        let mut ended = self.ended.subscribe();
+        self.wanted.notify_one();
+        match ended.wait_for(|ended| ended.number >= number).await {
+            Ok(ended) => ended.error.clone().map_or(Ok(()), Err),
+            Err(_) => Err(Error::Closed),
+        }
+    }
+
+    /// Lets nobody wait any longer.
+    pub(crate) fn close(&self) {
+        self.ended.send_replace(Ended { number: u64::MAX, error: Some(Error::Closed) });
+    }
+
+    /// The next question, if one is left, and as of which slot the users are known.
+    fn question(&self, comparison: &Comparison, waits: bool) -> Option<(CompareMaps, Slot)> {
+        let kept = lock(&self.kept);
+        Some((comparison.question(&kept.map, waits)?, kept.slot))
+    }
+
+    /// Takes over the answer to a question that was asked when the users were `known` as of this slot. If something newer
+    /// has come since, the answer is passed over, and the question is asked again.
+    fn take(&self, comparison: &mut Comparison, answer: &MapsCompared, known: Slot) {
+        let mut kept = lock(&self.kept);
+        if answer.slot < kept.slot && known != kept.slot {
+            return;
+        }
+        kept.slot = answer.slot;
+        if comparison.take(&mut kept.map, answer) > 0 {
+            self.users.store(Arc::new(Users::read(kept.map.rows(&users_prefix()))));
+        }
+    }
+}
+
+impl Inner {
+    /// Waits until the users are known as they are now, if they are followed, but not beyond the deadline.
+    pub(crate) async fn refresh_users(&self, deadline: Instant) -> Result<(), Error> {
+        if !self.config.follow_users {
+            return Ok(());
+        }
+        let late = |_| Error::Expired { message: "timed out loading the user list".to_owned() };
+        timeout_at(deadline, self.mirror.refresh()).await.map_err(late)?
+    }
+
+    /// Hears of all users for the first time. Cores that hold the catalogue need a moment to know all of it.
+    pub(crate) async fn first_users(&self) -> Result<(), Error> {
+        let deadline = Instant::now() + CATALOGUE_READ_TIMEOUT;
+        loop {
+            match self.compare_users(false).await {
+                Err(Error::Unavailable { .. }) if Instant::now() < deadline => {
+                    sleep(CATALOGUE_PAUSE_FIRST).await
+                }
+                settled => return settled,
+            }
+        }
+    }
+
+    /// Makes the users what they are in the catalogue. With `waits` this takes until one of them changes, or a while has
+    /// passed; otherwise until they are known as they are now.
+    async fn compare_users(&self, waits: bool) -> Result<(), Error> {
+        if waits {
+            return self.compare_once(true).await.map(drop);
+        }
+        let deadline = Instant::now() + CATALOGUE_READ_TIMEOUT;
+        let latest = self.find_leader(deadline).await?.applied;
+        // Maps follow the catalogue a moment later.
+        while self.compare_once(false).await? < latest {
+            if Instant::now() >= deadline {
+                let message = "no catalogue node has caught up with the catalogue leader".to_owned();
+                return Err(Error::Unavailable { message });
+            }
+            sleep(USERS_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Compares all users; yields the slot of the catalogue as of which they are known now.
+    async fn compare_once(&self, mut waits: bool) -> Result<Slot, Error> {
+        let (mut comparison, mut as_of) = (of_users(), Slot(u64::MAX));
+        while let Some((question, known)) = self.mirror.question(&comparison, waits) {
+            let answer = match self.lookups.servers.are_missing() {
+                false => self.compare_at_holders(&question, known).await?,
+                true => self.compare_users_formerly(waits, known).await?,
+            };
+            as_of = as_of.min(answer.slot);
+            self.mirror.take(&mut comparison, &answer, known);
+            waits = false;
+        }
+        Ok(as_of)
+    }
+
+    /// Asks those who hold the catalogue in turn, the leader first, until one knows at least as much as this client. If none
+    /// does, the one that knows the most is right.
+    async fn compare_at_holders(&self, question: &CompareMaps, known: Slot) -> Result<MapsCompared, Error> {
+        let route = self.catalogue(None).await?;
+        let first = route.replicas.first();
+        let others = route.replicas.targets().iter().filter(|holder| holder.place != first.place);
+        let mut holders: Vec<&Target> = [first].into_iter().chain(others).collect();
+        holders.sort_by_key(|holder| !self.is_usable(holder));
+        let (mut newest, mut reason) = (None::<MapsCompared>, String::new());
+        for holder in holders {
+            match self.compare_at(holder, question).await {
+                Ok(answer) if answer.slot >= known => return Ok(answer),
+                Ok(answer) => newest = newest.into_iter().chain([answer]).max_by_key(|answer| answer.slot),
+                Err(message) => reason = message,
+            }
+        }
+        if let Some(answer) = newest {
+            return Ok(answer);
+        }
+        // The catalogue may have moved. Whoever leads it says where to, for the next time.
+        self.find_leader(Instant::now() + CATALOGUE_READ_TIMEOUT).await?;
+        let message = format!("cannot load the user list from any catalogue node: {reason}");
+        Err(Error::Unavailable { message })
+    }
+
+    async fn compare_at(&self, holder: &Target, question: &CompareMaps) -> Result<MapsCompared, String> {
+        let patience = if question.waits { WATCH_TIMEOUT } else { CATALOGUE_READ_TIMEOUT };
+        let (link, deadline) = (self.links.link(holder), Instant::now() + patience);
+        let encode = |id| encode(question, id, microseconds_until(deadline));
+        let mut sent = false;
+        let asking = exchange(&link, LaneChoice::Bulk, encode, &mut sent);
+        let answer = timeout_at(deadline, asking).await;
+        let answer = answer.map_err(|_| format!("{} at {} did not respond", holder.place, holder.address))?;
+        let frame = answer.inspect_err(|_| link.suspect())?;
+        match refusal(&frame) {
+            Some((_, message)) => Err(message),
+            None => decode::<MapsCompared>(&frame).map(MapsCompared::from).map_err(|error| error.to_string()),
+        }
+    }
+}
+
+/// Compares the users whenever somebody misses one.
+pub(crate) async fn run_asker(inner: Arc<Inner>) {
+    let mirror = &inner.mirror;
+    loop {
+        mirror.wanted.notified().await;
+        let number = mirror.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let error = inner.compare_users(false).await.err();
+        mirror.ended.send_modify(|ended| {
+            if ended.number != u64::MAX {
+                *ended = Ended { number, error };
+            }
+        });
+    }
+}
+
+/// Keeps a question about the users open.
+pub(crate) async fn run_follower(inner: Arc<Inner>) {
+    let mut failures = 0u32;
+    loop {
+        let begun = Instant::now();
+        match inner.compare_users(true).await {
+            Ok(()) => {
+                failures = 0;
+                sleep_until(begun + CATALOGUE_READ_INTERVAL).await;
+            }
+            Err(error) => {
+                failures += 1;
+                let pause = pause(failures, random());
+                tracing::warn!(%error, pause_ms = pause.as_millis(), "cannot refresh the user list");
+                sleep(pause).await;
+            }
+        }
+    }
+}
+
+/// The pause after this many failures in a row: it doubles up to a limit, and half of it is jitter.
+fn pause(failures: u32, random: u64) -> Duration {
+    let doubled = CATALOGUE_PAUSE_FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16));
+    let half_us = doubled.min(CATALOGUE_PAUSE_MAX).as_micros() as u64 / 2;
+    Duration::from_micros(half_us + random % (half_us + 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::catalogue::{AccessKeyRow, UserRow, user_key};
+    use evenkeel_model::encode_item;
+    use evenkeel_wire::message::{KeptRow, ToldRange};
+
+    /// What somebody says who knows these users as of this slot.
+    fn told(slot: u64, names: &[&str]) -> MapsCompared {
+        let row = |name: &&str| {
+            let key = AccessKeyRow { id: format!("key of {name}"), sealed_secret: vec![1], created_ms: 0 };
+            let row = encode_item(&UserRow::new(name, key).to_attributes());
+            KeptRow { key: user_key(name), row }
+        };
+        let (lower, rows) = (users_prefix(), names.iter().map(row).collect());
+        let range = ToldRange { upper: successor(&lower), lower, rows, routes: Vec::new() };
+        MapsCompared { slot: Slot(slot), differing: Vec::new(), told: vec![range] }
+    }
+
+    #[test]
+    fn an_older_answer_counts_only_if_nobody_has_said_anything_newer_since_the_question() {
+        let mirror = Mirror::new();
+        let count = || lock(&mirror.kept).map.rows(&users_prefix()).count();
+        let (mut one, mut other) = (of_users(), of_users());
+        let (_, known) = mirror.question(&one, false).unwrap();
+        mirror.take(&mut one, &told(9, &["ann", "bob"]), known);
+        assert_eq!((count(), mirror.question(&one, false).is_none()), (2, true));
+        mirror.take(&mut other, &told(5, &["ann"]), known);
+        assert_eq!(count(), 2);
+        let (_, known) = mirror.question(&other, false).expect("it is asked again");
+        // All others are gone.
+        mirror.take(&mut other, &told(5, &["ann"]), known);
+        assert_eq!(count(), 1);
+    }
+
+    #[test]
+    fn pauses_double_up_to_their_limit_and_half_is_jitter() {
+        let cases = [(1, 0, 10), (1, 10_000, 20), (3, 0, 40), (9, 0, 500), (99, 500_000, 1000)];
+        for (failures, random, expected_ms) in cases {
+            assert_eq!(pause(failures, random), Duration::from_millis(expected_ms), "{failures} {random}");
+        }
+    }
+}

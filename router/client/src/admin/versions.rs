@@ -1,0 +1,132 @@
+//! Which programs the nodes run, for operators who upgrade a cluster node by node.
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::transport::race::all;
+use evenkeel_caller::Target;
+use evenkeel_model::{NodeId, NodeLife, Place, ShardId};
+use evenkeel_wire::message::{AdoptFormats, AskVersions, NodeAddress, Versions};
+use evenkeel_wire::{Kind, decode};
+
+/// A node, and what it says about its program.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeVersions {
+    /// The node.
+    pub node: NodeId,
+    /// What it speaks, or why it says nothing.
+    pub versions: Result<Versions, String>,
+}
+
+/// A core that was asked to write its log in the latest version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Adoption {
+    /// The core.
+    pub core: Place,
+    /// Why it does not, if so.
+    pub result: Result<(), String>,
+}
+
+impl Client {
+    /// Asks every node that has not left which versions it speaks, all at the same time.
+    ///
+    /// # Errors
+    /// Those of reads, if nobody says which nodes there are.
+    pub async fn node_versions(&self) -> Result<Vec<NodeVersions>, Error> {
+        let nodes = self.cluster_state().await?.nodes;
+        let present = nodes.iter().filter(|node| node.life != NodeLife::Gone);
+        let asking: Vec<_> = present.map(|node| self.versions_on(&node.address)).collect();
+        Ok(all(asking).await)
+    }
+
+    /// Has every core of every node that has not left write its log in the latest version from now on, one after the
+    /// other. Programs of before cannot read it then: there is no way back. It may be repeated.
+    ///
+    /// # Errors
+    /// Those of reads, if nobody says which nodes there are.
+    pub async fn adopt_formats(&self) -> Result<Vec<Adoption>, Error> {
+        let mut adoptions = Vec::new();
+        for core in self.cores().await? {
+            let answer = self.inner().ask_replica(&core, &AdoptFormats {}, Kind::Done).await;
+            adoptions.push(Adoption { core: core.place, result: answer.map(drop) });
+        }
+        Ok(adoptions)
+    }
+
+    /// Every core of every node that has not left.
+    pub(crate) async fn cores(&self) -> Result<Vec<Target>, Error> {
+        let nodes = self.cluster_state().await?.nodes;
+        let present = nodes.iter().filter(|node| node.life != NodeLife::Gone).map(|node| &node.address);
+        let cores = present
+            .flat_map(|node| (0..node.shards).filter_map(move |shard| Target::of(node, ShardId(shard))));
+        Ok(cores.collect())
+    }
+
+    async fn versions_on(&self, node: &NodeAddress) -> NodeVersions {
+        let versions = match Target::of(node, ShardId(0)) {
+            Some(target) => self.versions_of(&target).await,
+            None => Err("it has no shards".to_owned()),
+        };
+        NodeVersions { node: node.id, versions }
+    }
+
+    async fn versions_of(&self, target: &Target) -> Result<Versions, String> {
+        let frame = self.inner().ask_replica(target, &AskVersions {}, Kind::Versions).await?;
+        decode::<Versions>(&frame).map(Versions::from).map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Cluster;
+    use crate::testing::inside::Arrived;
+    use crate::transport::pending::lock;
+    use evenkeel_wire::message::{ClusterState, NodeState, ShardLoad};
+    use std::sync::Mutex;
+
+    /// What the control plane says of these nodes.
+    fn state(nodes: &[NodeAddress]) -> ClusterState {
+        let state = |address: &NodeAddress| NodeState {
+            address: address.clone(),
+            life: NodeLife::Up,
+            life_ms: None,
+            silent_ms: 0,
+            copies: 0,
+            load: ShardLoad::default(),
+        };
+        ClusterState {
+            nodes: nodes.iter().map(state).collect(),
+            copies_wanted: 3,
+            partitions: [0; 4],
+            stand_ins: 0,
+            healing: None,
+            endangered: Vec::new(),
+            waiting: Vec::new(),
+            replace_after_ms: 0,
+        }
+    }
+
+    #[tokio::test]
+    async fn nobody_waits_for_one_node_before_the_next_is_asked_for_its_versions() {
+        let cluster = Cluster::with_nodes(3);
+        let (state, asked) = (state(&cluster.data().nodes), Mutex::<Vec<Arrived>>::default());
+        cluster.intercept(move |request| {
+            match request.kind() {
+                Some(Kind::DescribeCluster) => request.send(request.reply(&state)),
+                Some(Kind::AskVersions) => {
+                    let mut asked = lock(&asked);
+                    asked.push(request);
+                    if asked.len() == 3 {
+                        asked.drain(..).for_each(|request| request.send(request.reply(&Versions::own(7))));
+                    }
+                }
+                _ => return Some(request),
+            }
+            None
+        });
+        let found = cluster.client().await.node_versions().await.unwrap();
+        let nodes: Vec<NodeId> = found.iter().map(|node| node.node).collect();
+        assert_eq!(nodes, [NodeId(1), NodeId(2), NodeId(3)]);
+        assert!(found.iter().all(|node| node.versions.is_ok()), "{found:?}");
+    }
+}

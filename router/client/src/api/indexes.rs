@@ -1,0 +1,167 @@
+//! Tables with indexes, streams and expiry, and what only tables with local indexes are asked.
+
+use crate::admin::tables::{CreateTable, TableChange, answered_row, billing, control_requests, table_row};
+use crate::api::encoded::{LocalRows, Owner, RangeRequest};
+use crate::api::page::ItemPage;
+use crate::client::Client;
+use crate::error::Error;
+use crate::routing::call::{Request, Seeks};
+use crate::transport::connection::LaneChoice;
+use bytes::Bytes;
+use evenkeel_caller::{Effect, Route};
+use evenkeel_model::KeySchema;
+use evenkeel_model::catalogue::duties::IndexStatus;
+use evenkeel_model::catalogue::{Duties, SettingsChange, TableRow, Throughput};
+use evenkeel_wire::message::{
+    self, Billing, CollectionWeight, ExpiryChange, IndexChange, Sought, StreamChange, WeighCollection,
+};
+use evenkeel_wire::{DecodeError, Frame, decode, encode};
+
+/// A change of what the partitions of a table do besides keeping its items; whatever is left out stays as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DutiesChange {
+    /// A global index that is made or deleted.
+    pub index: Option<IndexChange>,
+    /// Provisioned throughput of global indexes by their names, or nothing for on demand.
+    pub throughputs: Vec<(String, Option<Throughput>)>,
+    /// What becomes of its stream.
+    pub stream: Option<StreamChange>,
+    /// What becomes of the expiry of its items.
+    pub expiry: Option<ExpiryChange>,
+}
+
+fn billings(throughputs: Vec<(String, Option<Throughput>)>) -> Vec<(String, Billing)> {
+    throughputs.into_iter().map(|(index, throughput)| (index, billing(throughput))).collect()
+}
+
+impl Client {
+    /// Makes a table that has indexes, a stream or expiry from the start. The cluster fills in versions, hidden tables and
+    /// times. `throughputs` are those of global indexes by their names; the others are paid for like the table.
+    ///
+    /// # Errors
+    /// Those of [`Client::create_table`].
+    pub async fn create_full_table(
+        &self,
+        table: CreateTable,
+        settings: SettingsChange,
+        duties: &Duties,
+        throughputs: Vec<(String, Option<Throughput>)>,
+    ) -> Result<TableRow, Error> {
+        let (table, duties, billings) = (table.into_message(), duties.encode(), billings(throughputs));
+        let asked = message::CreateFullTable { table, settings, duties: &duties, billings };
+        table_row(&self.inner().call(&asked, self.deadline()).await?)
+    }
+
+    /// Changes a table, its settings, and what its partitions do besides keeping its items; yields its row.
+    ///
+    /// # Errors
+    /// Those of [`Client::update_table`].
+    pub async fn update_full_table(
+        &self,
+        name: &str,
+        change: TableChange,
+        settings: SettingsChange,
+        duties: DutiesChange,
+    ) -> Result<TableRow, Error> {
+        let asked = message::UpdateFullTable {
+            change: change.into_message(name),
+            settings,
+            index: duties.index,
+            billings: billings(duties.throughputs),
+            stream: duties.stream,
+            expiry: duties.expiry,
+        };
+        self.change(name, &asked).await
+    }
+
+    /// Reads consecutive rows of a local index. The bounds are keys of the index
+    /// ([`in_local_index`](crate::model::index::in_local_index)). If `whole`, each row comes with its item of the table, and
+    /// not with what the index holds of it.
+    ///
+    /// # Errors
+    /// See [`Error`]; nothing was changed.
+    pub async fn range_of_index(
+        &self,
+        table: &TableRow,
+        index: u8,
+        whole: bool,
+        request: &RangeRequest,
+    ) -> Result<ItemPage, Error> {
+        self.range_in(table, Some(LocalRows { index, whole }), request).await
+    }
+
+    /// How much data there is with one partition key, by DynamoDB's rules: items, and their rows in local indexes. `key` is
+    /// the encoded key of one of the items.
+    ///
+    /// # Errors
+    /// See [`Error`]; nothing was changed.
+    pub async fn weigh_collection(&self, table: &TableRow, key: &[u8]) -> Result<u64, Error> {
+        self.inner().call(&Weigh { table, key }, self.deadline()).await
+    }
+}
+
+/// What sorts the rows of an index, and its id if it is a local one. Its definition stands in the table's row.
+///
+/// # Errors
+/// There is no such index; it is not filled yet; or it cannot be asked by a single partition key.
+pub(crate) fn find_index(table: &TableRow, name: &str) -> Result<(KeySchema, Option<u8>), Error> {
+    let Duties { local, global, .. } = &table.duties;
+    if let Some(index) = local.iter().find(|index| index.name == name) {
+        let (partition, sort) = (table.schema.partition.clone(), Some(index.sort.clone()));
+        return Ok((KeySchema { partition, sort }, Some(index.id)));
+    }
+    let index = global.iter().find(|index| index.name == name);
+    let index = index.ok_or_else(|| Error::invalid(format!("table {} has no index {name}", table.name)))?;
+    if index.status != IndexStatus::Active {
+        let message = format!("index {name} of table {} is not ACTIVE", table.name);
+        return Err(Error::TableInUse { message });
+    }
+    match index.key.partition.as_slice() {
+        [partition] => {
+            Ok((KeySchema { partition: partition.clone(), sort: index.key.sort.first().cloned() }, None))
+        }
+        several => {
+            let names: Vec<&str> = several.iter().map(|key| key.name.as_str()).collect();
+            Err(Error::invalid(format!(
+                "the partition key of index {name} is {}: read an encoded key range of the index's backing \
+                 table instead",
+                names.join(" and ")
+            )))
+        }
+    }
+}
+
+/// Asks the partition that owns a key how much there is with the same partition key.
+struct Weigh<'a> {
+    table: &'a TableRow,
+    key: &'a [u8],
+}
+
+impl Request for Weigh<'_> {
+    type Route = Owner;
+    type Answer = u64;
+    const EFFECT: Effect = Effect::Read;
+    const LANE: LaneChoice = LaneChoice::BySize;
+
+    fn seeks(&self) -> Seeks<'_> {
+        Seeks { table: self.table, sought: Sought::Owner, key: self.key }
+    }
+
+    fn route(&self, route: &Route) -> Owner {
+        route.into()
+    }
+
+    fn encode(&self, route: &Owner, request_id: u64, timeout_us: u64) -> Bytes {
+        let Owner { partition, generation } = *route;
+        encode(&WeighCollection { partition, generation, key: self.key }, request_id, timeout_us)
+    }
+
+    fn read(&self, _: &Owner, frame: &Frame) -> Result<u64, DecodeError> {
+        Ok(decode::<CollectionWeight>(frame)?.bytes.into())
+    }
+}
+
+control_requests!(
+    message::CreateFullTable<'_> => Bytes, answered_row;
+    message::UpdateFullTable => Bytes, answered_row;
+);

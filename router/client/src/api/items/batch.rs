@@ -1,0 +1,128 @@
+//! Many writes at once.
+
+use super::Items;
+use super::change::WriteItem;
+use super::get::REQUESTS_AT_ONCE;
+use super::key::ToKey;
+use super::value::ToItem;
+use crate::client::Client;
+use crate::error::Error;
+use crate::routing::call::random;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+/// Pause after a write was refused for now; it doubles each time, and half of it is jitter.
+const PAUSE_FIRST: Duration = Duration::from_millis(20);
+/// Longest pause between two attempts.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Any number of puts and deletes, in any tables. They are made side by side, 32 at a time, each for itself and in no
+/// order, so a batch should have an item only once.
+///
+/// What is refused for now is tried again. The time limit is that of one write. When a write has used up its time, no
+/// further ones are begun.
+#[must_use = "nothing is written until this is awaited"]
+pub struct Batch {
+    client: Client,
+    writes: Vec<WriteItem>,
+}
+
+/// Why a batch was not made as a whole.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BatchFailure {
+    /// How many writes were made.
+    pub done: usize,
+    /// The others, by their places in the batch, counted from zero. They were not made unless the error says so.
+    pub left: Vec<(usize, Error)>,
+}
+
+impl fmt::Display for BatchFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} writes failed", self.left.len(), self.done + self.left.len())?;
+        match self.left.first() {
+            Some((place, error)) => write!(f, ", the first at index {place}: {error}"),
+            None => Ok(()),
+        }
+    }
+}
+
+impl std::error::Error for BatchFailure {}
+
+impl Client {
+    /// A batch of writes, still without any.
+    pub fn batch(&self) -> Batch {
+        Batch { client: self.clone(), writes: Vec::new() }
+    }
+}
+
+impl Batch {
+    /// Puts an item, in place of one with the same key.
+    pub fn put(mut self, table: impl Into<Arc<str>>, item: impl ToItem) -> Batch {
+        self.writes.push(self.client.items(table).put(item));
+        self
+    }
+
+    /// Deletes the item with this key, if it is there.
+    pub fn delete(mut self, table: impl Into<Arc<str>>, key: impl ToKey) -> Batch {
+        self.writes.push(self.client.items(table).delete(key));
+        self
+    }
+
+    /// Lets each write take this long, retries included, instead of what the client's configuration says.
+    pub fn within(mut self, timeout: Duration) -> Batch {
+        self.client = self.client.within(timeout);
+        self
+    }
+
+    pub(super) async fn carry_out(self) -> Result<(), BatchFailure> {
+        let mut failure = BatchFailure { done: 0, left: Vec::new() };
+        let mut writes = self.writes.into_iter().enumerate();
+        let mut under_way = JoinSet::new();
+        let mut is_late = false;
+        loop {
+            while under_way.len() < REQUESTS_AT_ONCE
+                && let Some((place, write)) = writes.next()
+            {
+                if is_late {
+                    let message = "not attempted because an earlier write in the batch timed out".to_owned();
+                    failure.left.push((place, Error::Expired { message }));
+                    continue;
+                }
+                let client = self.client.clone();
+                under_way.spawn(async move { (place, persist(client, write).await) });
+            }
+            match under_way.join_next().await {
+                None => break,
+                Some(Ok((_, Ok(())))) => failure.done += 1,
+                Some(Ok((place, Err(error)))) => {
+                    is_late |= error.is_retry_safe() || matches!(error, Error::OutcomeUnknown { .. });
+                    failure.left.push((place, error));
+                }
+                // Tasks are not aborted before the set is dropped.
+                Some(Err(error)) => std::panic::resume_unwind(error.into_panic()),
+            }
+        }
+        failure.left.sort_by_key(|(place, _)| *place);
+        if failure.left.is_empty() { Ok(()) } else { Err(failure) }
+    }
+}
+
+/// Writes until it is done, refused for good, or out of time.
+async fn persist(client: Client, write: WriteItem) -> Result<(), Error> {
+    let deadline = client.deadline();
+    let WriteItem { items, deed, demands } = write;
+    let (items, deed) = (Items { client: client.until(deadline), ..items }, deed?);
+    let mut pause = PAUSE_FIRST;
+    loop {
+        let Err(error) = items.write(&deed, &demands).await else { return Ok(()) };
+        let jittered = pause / 2 + Duration::from_micros(random() % (pause.as_micros() as u64 / 2));
+        if !error.is_retry_safe() || Instant::now() + jittered >= deadline {
+            return Err(error);
+        }
+        sleep(jittered).await;
+        pause = (2 * pause).min(PAUSE_MAX);
+    }
+}

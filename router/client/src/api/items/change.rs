@@ -1,0 +1,126 @@
+//! Writes of single items.
+
+use super::Items;
+use super::condition::Condition;
+use super::fault::ItemFault;
+use super::key::ItemKey;
+use super::update::{Changes, UpdateItem};
+use crate::api::attributes::{encode_checked, item_key};
+use crate::api::encoded::{Change, Terms, Written};
+use crate::api::named_table::with_table;
+use crate::api::table_lookup::KeyHint;
+use crate::error::Error;
+use evenkeel_model::item::Wanted;
+use evenkeel_model::{Attributes, KeySchema, encode_item};
+
+/// Puts or deletes an item.
+#[must_use = "nothing is written until this is awaited"]
+pub struct WriteItem {
+    pub(super) items: Items,
+    pub(super) deed: Result<Deed, ItemFault>,
+    pub(super) demands: Demands,
+}
+
+/// What becomes of an item.
+pub(super) enum Deed {
+    Put(Attributes),
+    Delete(ItemKey),
+    Update(ItemKey, Changes),
+}
+
+/// What must be true for a write, and what it answers.
+#[derive(Default)]
+pub(super) struct Demands {
+    pub(super) condition: Option<Condition>,
+    pub(super) return_old: bool,
+    pub(super) return_new: bool,
+}
+
+macro_rules! on_terms {
+    ($($write:ident)*) => {$(
+        impl $write {
+            /// Writes only if the stored item meets this condition; otherwise the write fails as
+            /// [`Error::ConditionFailed`]. Of several conditions all must hold.
+            pub fn when(mut self, condition: Condition) -> $write {
+                self.demands.condition = Condition::all(self.demands.condition, condition);
+                self
+            }
+
+            /// Lets [`Written::old`] hold the item as it was before, and [`Error::ConditionFailed`] the item that did
+            /// not meet the condition.
+            pub fn returning_old(mut self) -> $write {
+                self.demands.return_old = true;
+                self
+            }
+        }
+    )*};
+}
+
+on_terms! { WriteItem UpdateItem }
+
+impl WriteItem {
+    pub(super) async fn carry_out(self) -> Result<Written, Error> {
+        self.items.write(&self.deed?, &self.demands).await
+    }
+}
+
+impl UpdateItem {
+    pub(super) async fn carry_out(self) -> Result<Written, Error> {
+        self.items.write(&Deed::Update(self.key, self.changes), &self.demands).await
+    }
+}
+
+impl Deed {
+    pub(super) fn hint(&self) -> KeyHint {
+        match self {
+            Deed::Put(item) => KeyHint::among(item),
+            Deed::Delete(key) | Deed::Update(key, _) => key.hint(),
+        }
+    }
+
+    /// The encoded key, and what the change holds: the new item, or the key attributes for an update.
+    pub(super) fn encode(&self, schema: &KeySchema) -> Result<(Vec<u8>, Vec<u8>), Error> {
+        Ok(match self {
+            Deed::Put(item) => (item_key(schema, item)?, encode_checked(item)?),
+            Deed::Delete(key) => (key.encode(schema)?, Vec::new()),
+            Deed::Update(key, _) => (key.encode(schema)?, encode_item(&key.attributes(schema))),
+        })
+    }
+
+    /// A node says what is wrong with an update, but not with which attribute. This adds those that may be meant.
+    fn explain(&self, error: Error) -> Error {
+        match (self, error) {
+            (Deed::Update(_, changes), Error::Invalid { message }) => {
+                Error::invalid(format!("{message}{}", changes.told()))
+            }
+            (_, error) => error,
+        }
+    }
+}
+
+impl Items {
+    pub(super) async fn write(&self, deed: &Deed, demands: &Demands) -> Result<Written, Error> {
+        let Items { client, table } = self;
+        let condition = demands.condition.as_ref().map(Condition::encode).transpose()?;
+        let terms = Terms {
+            return_old: Wanted::from(demands.return_old),
+            return_new: Wanted::from(demands.return_new),
+            return_old_on_failure: demands.return_old,
+            condition: condition.as_deref(),
+            ..Terms::default()
+        };
+        with_table!(client, table, || deed.hint(), |client, table| {
+            let (key, item) = deed.encode(&table.schema)?;
+            let program;
+            let change = match deed {
+                Deed::Put(_) => Change::Put(&item),
+                Deed::Delete(_) => Change::Delete,
+                Deed::Update(_, changes) => {
+                    program = changes.encode(&table.schema)?;
+                    Change::Update { program: &program, key_item: &item }
+                }
+            };
+            client.write_encoded(&table, &key, change, terms).await.map_err(|error| deed.explain(error))
+        })
+    }
+}

@@ -1,0 +1,83 @@
+//! Reads of items by their keys.
+
+use super::Items;
+use super::key::ItemKey;
+use crate::api::encoded::Consistency;
+use crate::api::named_table::with_table;
+use crate::api::page::StoredItem;
+use crate::api::table_lookup::KeyHint;
+use crate::api::transactions::{GotTogether, in_conflict};
+use crate::error::Error;
+use tokio::task::JoinSet;
+
+/// Most requests of one batch under way at once.
+pub(super) const REQUESTS_AT_ONCE: usize = 32;
+
+/// Reads an item.
+#[must_use = "nothing is read until this is awaited"]
+pub struct GetItem {
+    pub(super) items: Items,
+    pub(super) key: ItemKey,
+    pub(super) consistency: Consistency,
+}
+
+/// Reads many items by their keys, 32 at a time. The answer has a place for each key, in order.
+#[must_use = "nothing is read until this is awaited"]
+pub struct GetItems {
+    pub(super) items: Items,
+    pub(super) keys: Vec<ItemKey>,
+    pub(super) consistency: Consistency,
+    pub(super) are_together: bool,
+}
+
+impl GetItem {
+    pub(super) async fn carry_out(self) -> Result<Option<StoredItem>, Error> {
+        let Items { client, table } = &self.items;
+        with_table!(client, table, || self.key.hint(), |client, table| {
+            let key = self.key.encode(&table.schema)?;
+            client.get_encoded(&table, &key, self.consistency).await
+        })
+    }
+}
+
+impl GetItems {
+    /// Reads all of them, 100 at most, as of one moment: of a transaction they show everything or nothing.
+    pub fn together(mut self) -> GetItems {
+        self.are_together = true;
+        self
+    }
+
+    /// Ends with the first error; what is under way is then dropped.
+    pub(super) async fn carry_out(self) -> Result<Vec<Option<StoredItem>>, Error> {
+        if self.are_together {
+            return self.read_together().await;
+        }
+        let GetItems { items, keys, consistency, .. } = self;
+        let mut found = vec![None; keys.len()];
+        let mut keys = keys.into_iter().enumerate();
+        let mut under_way = JoinSet::new();
+        loop {
+            while under_way.len() < REQUESTS_AT_ONCE
+                && let Some((place, key)) = keys.next()
+            {
+                let get = GetItem { items: items.clone(), key, consistency };
+                under_way.spawn(async move { (place, get.carry_out().await) });
+            }
+            let Some(ended) = under_way.join_next().await else { return Ok(found) };
+            let (place, item) = ended.map_err(Error::internal)?;
+            found[place] = item?;
+        }
+    }
+
+    async fn read_together(&self) -> Result<Vec<Option<StoredItem>>, Error> {
+        let Items { client, table } = &self.items;
+        with_table!(client, table, || KeyHint::Nothing, |client, table| {
+            let key = |key: &ItemKey| key.encode(&table.schema).map(|key| (table.clone(), key));
+            let keys = self.keys.iter().map(key).collect::<Result<Vec<_>, Error>>()?;
+            match client.get_together(&keys).await? {
+                GotTogether::Items(found) => Ok(found),
+                GotTogether::Conflict(_) => Err(in_conflict()),
+            }
+        })
+    }
+}

@@ -1,0 +1,278 @@
+//! What serde writes into items and reads from them, and keys against tables.
+
+use super::{Binary, Decimal, ItemFault, Set, ToItem, ToKey, ToValue};
+use crate::api::page::StoredItem;
+use crate::api::table_lookup::KeyHint;
+use evenkeel_model::key::encode_key;
+use evenkeel_model::{
+    AttributeValue, Attributes, ItemView, KeyAttribute, KeySchema, KeyType, KeyValue, Number, encode_item,
+};
+use proptest::collection::{btree_map, btree_set, vec};
+use proptest::option;
+use proptest::prelude::*;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+enum Wind {
+    Calm,
+    Force(u8),
+    Gusts(u8, u8),
+    Storm { name: String },
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Voyage {
+    ship: String,
+    seal: Binary,
+    wind: Wind,
+    ports: Set<BTreeSet<String>>,
+    crew: BTreeMap<u32, String>,
+    track: Vec<(i32, Option<bool>)>,
+    price: Decimal,
+    distance: u128,
+    tons: f64,
+    draught: f32,
+    nothing: (),
+}
+
+/// The same item, as far as it can be borrowed.
+#[derive(Debug, PartialEq, Deserialize)]
+struct Borrowed<'a> {
+    ship: &'a str,
+    seal: &'a [u8],
+}
+
+fn any_wind() -> impl Strategy<Value = Wind> {
+    prop_oneof![
+        Just(Wind::Calm),
+        any::<u8>().prop_map(Wind::Force),
+        any::<(u8, u8)>().prop_map(|(low, high)| Wind::Gusts(low, high)),
+        "[a-z]{0,4}".prop_map(|name| Wind::Storm { name }),
+    ]
+}
+
+fn any_number() -> impl Strategy<Value = Number> {
+    (any::<bool>(), 1..10u128.pow(38), -130i32..=88).prop_map(|(negative, digits, exponent)| {
+        let sign = if negative { "-" } else { "" };
+        Number::parse(&format!("{sign}{digits}e{exponent}")).unwrap_or(Number::ZERO)
+    })
+}
+
+fn any_voyage() -> impl Strategy<Value = Voyage> {
+    let texts = ("[a-zé😀]{0,20}", vec(any::<u8>(), 0..20), any_wind(), btree_set("[a-z]{0,3}", 1..4));
+    let lists =
+        (btree_map(any::<u32>(), "[a-z]{0,3}", 0..4), vec((any::<i32>(), option::of(any::<bool>())), 0..4));
+    let numbers = (any_number(), 0..10u128.pow(38), any::<i32>(), -20i32..20);
+    (texts, lists, numbers).prop_map(|((ship, seal, wind, ports), (crew, track), numbers)| {
+        let (price, distance, digits, exponent) = numbers;
+        Voyage {
+            ship,
+            seal: Binary(seal),
+            wind,
+            ports: Set(ports),
+            crew,
+            track,
+            price: Decimal(price),
+            distance,
+            tons: f64::from(digits) * 10f64.powi(exponent),
+            draught: digits as f32 / 7.0,
+            nothing: (),
+        }
+    })
+}
+
+fn stored(item: impl ToItem) -> StoredItem {
+    StoredItem::new(encode_item(&item.into_item().unwrap()).into())
+}
+
+proptest! {
+    #[test]
+    fn what_is_written_is_read_back(voyage in any_voyage()) {
+        let stored = stored(&voyage);
+        prop_assert!(ItemView::check(&stored).is_ok());
+        let read: Result<Voyage, ItemFault> = stored.to();
+        prop_assert_eq!(read, Ok(voyage.clone()));
+        let borrowed: Borrowed<'_> = stored.to().unwrap();
+        prop_assert_eq!(&borrowed, &Borrowed { ship: &voyage.ship, seal: &voyage.seal.0 });
+        let bytes = stored.as_ptr_range();
+        prop_assert!(borrowed.ship.is_empty() || bytes.contains(&borrowed.ship.as_ptr()));
+    }
+}
+
+#[test]
+fn each_type_has_its_place_in_an_item() {
+    let item = json!({ "none": null, "flag": true, "list": [1, "a"], "map": { "b": 1.5, "a": -2 } });
+    let typed = item.into_item().unwrap();
+    let names = |name: &str| typed.get(name).unwrap().type_name();
+    assert_eq!(["none", "flag", "list", "map"].map(names), ["NULL", "BOOL", "L", "M"]);
+    assert_eq!(stored(&item).to::<serde_json::Value>(), Ok(item));
+
+    #[derive(Serialize)]
+    struct Wrapped {
+        texts: Set<[&'static str; 3]>,
+        numbers: Set<[u8; 2]>,
+        blobs: Set<[Binary; 1]>,
+        decimal: Decimal,
+    }
+    let wrapped = Wrapped {
+        texts: Set(["b", "a", "b"]),
+        numbers: Set([10, 9]),
+        blobs: Set([Binary(vec![1])]),
+        decimal: Decimal(Number::from(7)),
+    };
+    let numbers = [9u64, 10].map(Number::from).to_vec();
+    let expected = Attributes::from_iter([
+        ("texts", AttributeValue::Ss(vec!["a".to_owned(), "b".to_owned()])),
+        ("numbers", AttributeValue::Ns(numbers)),
+        ("blobs", AttributeValue::Bs(vec![vec![1]])),
+        ("decimal", AttributeValue::N(Number::from(7))),
+    ]);
+    assert_eq!(wrapped.into_item(), Ok(expected));
+}
+
+#[test]
+fn lists_sets_and_numbers_are_values_without_a_reference() {
+    let ada = || "Ada".to_owned();
+    assert_eq!(vec!["Ada"].into_value(), Ok(AttributeValue::L(vec![AttributeValue::S(ada())])));
+    assert_eq!(Set(["Ada"]).into_value(), Ok(AttributeValue::Ss(vec![ada()])));
+    let seven = Ok(AttributeValue::N(Number::from(7)));
+    assert!([7u8.into_value(), 7i16.into_value(), 7usize.into_value()].iter().all(|value| *value == seven));
+}
+
+#[test]
+fn types_need_not_match_the_item_exactly() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Ship {
+        name: Option<String>,
+        /// A number in the item.
+        tons: String,
+        #[serde(flatten)]
+        rest: BTreeMap<String, f64>,
+    }
+    let item = stored(&json!({ "tons": 12.5, "crew": 7, "draught": 2.25 }));
+    let rest = BTreeMap::from([("crew".to_owned(), 7.0), ("draught".to_owned(), 2.25)]);
+    assert_eq!(item.to(), Ok(Ship { name: None, tons: "12.5".to_owned(), rest }));
+}
+
+#[test]
+fn what_does_not_fit_a_type_is_named() {
+    #[derive(Debug, Deserialize)]
+    #[expect(dead_code, reason = "only read into")]
+    struct Ship {
+        name: String,
+        cargo: Vec<Cargo>,
+        wind: Wind,
+    }
+    #[derive(Debug, Deserialize)]
+    #[expect(dead_code, reason = "only read into")]
+    struct Cargo {
+        what: String,
+        tons: u8,
+    }
+    let cases = [
+        ("/name", json!(true), "name", "invalid type: boolean `true`, expected a string"),
+        ("/cargo/0/tons", json!(300), "cargo[0].tons", "invalid value: integer `300`, expected u8"),
+        ("/cargo/0/tons", json!(1.5), "cargo[0].tons", "invalid type: floating point `1.5`, expected u8"),
+        ("/cargo/0", json!({ "tons": 1 }), "cargo[0].what", "missing"),
+        ("/wind", json!("Hail"), "wind", "unknown variant `Hail`"),
+        ("/wind", json!(7), "wind", "an enum variant must be a string, or a map with its name"),
+        ("/wind", json!({ "Force": "x" }), "wind.Force", "invalid type: string"),
+        ("/wind", json!({ "Gusts": [1, 2, 3] }), "wind.Gusts", "3 elements, where 2 are expected"),
+    ];
+    for (place, value, attribute, reason) in cases {
+        let mut item = json!({ "name": "Meteor", "cargo": [{ "what": "tea", "tons": 3 }], "wind": "Calm" });
+        assert!(stored(&item).to::<Ship>().is_ok());
+        *item.pointer_mut(place).unwrap() = value;
+        let fault = stored(&item).to::<Ship>().unwrap_err();
+        assert_eq!(fault.attribute, attribute, "{fault}");
+        assert!(fault.reason.starts_with(reason), "{fault}");
+    }
+}
+
+#[test]
+fn what_cannot_be_stored_is_named() {
+    fn fault(item: impl ToItem) -> String {
+        item.into_item().unwrap_err().to_string()
+    }
+    let by_hand = AttributeValue::M(vec![evenkeel_model::Attribute {
+        name: "flags".to_owned(),
+        value: AttributeValue::L(vec![AttributeValue::Ss(Vec::new())]),
+    }]);
+    let cases = [
+        (
+            fault(&BTreeMap::from([("tons", [1.0, f64::NAN])])),
+            "attribute tons[1]: The parameter cannot be converted",
+        ),
+        (fault(&BTreeMap::from([("tons", u128::MAX)])), "attribute tons: Attempting to store more than 38"),
+        (
+            fault(&BTreeMap::from([("flags", Set([0u8; 0]))])),
+            "attribute flags: a set must have at least one member",
+        ),
+        (
+            fault(&BTreeMap::from([("flags", Set((1, "a")))])),
+            "attribute flags: all members of a set must have the same type",
+        ),
+        (
+            fault(&BTreeMap::from([("flags", Set([true]))])),
+            "attribute flags: a set must contain strings, numbers or binaries",
+        ),
+        (
+            fault(Attributes::from_iter([("ship", by_hand)])),
+            "attribute ship.flags[0]: a set must have at least one member",
+        ),
+        (fault(&BTreeMap::from([((1, 2), 3)])), "map keys must be strings or numbers, not type L"),
+        (fault("Meteor"), "an item must be a struct or a map, not a value of type S"),
+    ];
+    for (fault, expected) in cases {
+        assert!(fault.starts_with(expected), "{fault}");
+    }
+}
+
+#[test]
+fn keys_are_held_against_the_table() {
+    let attribute = |name: &str, key_type| KeyAttribute { name: name.to_owned(), key_type };
+    let sorted =
+        KeySchema { partition: attribute("port", KeyType::S), sort: Some(attribute("number", KeyType::N)) };
+    let plain = KeySchema { sort: None, ..sorted.clone() };
+    let (hull, one) = (KeyValue::S("Hull".to_owned()), KeyValue::N(Number::from(1)));
+    let key = Attributes::from_iter([("port", hull.to_attribute()), ("number", one.to_attribute())]);
+    assert_eq!(("Hull", 1).into_key().attributes(&sorted), key);
+    let (owned, counted) = ("Hull".to_owned(), ["Meteor"].len());
+    for same in [
+        ("Hull", 1).into_key(),
+        (&owned, 1u8).into_key(),
+        (&owned, counted).into_key(),
+        (owned.clone(), 1u64).into_key(),
+        key.into_key(),
+    ] {
+        assert_eq!(same.encode(&sorted), Ok(encode_key(&hull, Some(&one))));
+    }
+    assert_eq!("Hull".into_key().encode(&plain), Ok(encode_key(&hull, None)));
+    let cases = [
+        ("Hull".into_key().encode(&sorted), "key attribute number is missing"),
+        (("Hull", "1").into_key().encode(&sorted), "key attribute number is of type S, not N"),
+        (7u64.into_key().encode(&plain), "key attribute port is of type N, not S"),
+        ("".into_key().encode(&plain), "key attribute port is empty"),
+        (("Hull", 1).into_key().encode(&plain), "the table has no sort key, but the key has a second value"),
+    ];
+    for (refused, expected) in cases {
+        assert_eq!(refused.unwrap_err().to_string(), format!("invalid request: {expected}"));
+    }
+}
+
+#[test]
+fn a_key_given_as_values_is_encoded_without_its_table() {
+    let (hull, one) = (KeyValue::S("Hull".to_owned()), KeyValue::N(Number::from(1)));
+    let encoded = |hint| match hint {
+        KeyHint::Encoded(key) => Some(key),
+        KeyHint::Item(_) | KeyHint::Nothing => None,
+    };
+    assert_eq!(encoded(("Hull", 1).into_key().hint()), Some(encode_key(&hull, Some(&one))));
+    assert_eq!(encoded("Hull".into_key().hint()), Some(encode_key(&hull, None)));
+    let no_key = "x".repeat(1 << 20);
+    assert!(matches!(no_key.into_key().hint(), KeyHint::Nothing));
+    let key = Attributes::from_iter([("port", hull.to_attribute())]);
+    assert!(matches!(key.into_key().hint(), KeyHint::Item(_)));
+}

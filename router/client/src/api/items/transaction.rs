@@ -1,0 +1,253 @@
+//! Writes that are made together or not at all.
+
+use super::change::Deed;
+use super::condition::Condition;
+use super::fault::ItemFault;
+use super::key::{ItemKey, ToKey};
+use super::update::UpdateItem;
+use super::value::ToItem;
+use crate::api::named_table::is_by_table;
+use crate::api::table_lookup::KeyHint;
+use crate::api::transactions::{
+    Transact, TransactKind, TransactName, TransactReason, Transacted, in_conflict,
+};
+use crate::client::Client;
+use crate::error::Error;
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_wire::message::ReasonCode;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Writes and checks that are carried out together or not at all: up to 100, each of another item, in any tables. Awaiting it
+/// sends it.
+///
+/// ```no_run
+/// # use evenkeel_client::{Client, TransactionFailure, attribute};
+/// # async fn example(client: &Client) -> Result<(), TransactionFailure> {
+/// client
+///     .transaction()
+///     .put("orders", &serde_json::json!({ "id": 17, "customer": "Ada", "bolts": 4 }))
+///     .when(attribute("id").is_missing())
+///     .update("stock", "bolt", |bolt| bolt.add("count", -4).when(attribute("count").at_least(4)))
+///     .check("customers", "Ada", attribute("blocked").is_missing())
+///     .send()
+///     .await
+/// # }
+/// ```
+#[must_use = "nothing is written until this is awaited"]
+pub struct Transaction {
+    client: Client,
+    actions: Vec<Action>,
+    name: Option<u128>,
+    return_old: bool,
+}
+
+/// What becomes of an item, and on which condition.
+struct Action {
+    table: Arc<str>,
+    deed: Result<Act, ItemFault>,
+    condition: Option<Condition>,
+}
+
+enum Act {
+    Check(ItemKey),
+    Write(Deed),
+}
+
+/// Why a transaction was not made. Nothing was written, unless the error says that this is not known.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TransactionFailure {
+    /// Some actions cannot be carried out: their places in the transaction, counted from zero, and why.
+    Refused(Vec<(usize, Error)>),
+    /// The transaction failed as a whole.
+    Failed(Error),
+}
+
+impl fmt::Display for TransactionFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TransactionFailure::Failed(error) => error.fmt(f),
+            TransactionFailure::Refused(refused) => {
+                f.write_str("nothing was written")?;
+                refused.iter().try_for_each(|(place, error)| write!(f, "; action {place}: {error}"))
+            }
+        }
+    }
+}
+
+impl std::error::Error for TransactionFailure {}
+
+impl From<Error> for TransactionFailure {
+    fn from(error: Error) -> TransactionFailure {
+        TransactionFailure::Failed(error)
+    }
+}
+
+impl Client {
+    /// A transaction, still without any action.
+    pub fn transaction(&self) -> Transaction {
+        Transaction { client: self.clone(), actions: Vec::new(), name: None, return_old: false }
+    }
+}
+
+impl Transaction {
+    /// Puts an item, in place of one with the same key.
+    pub fn put(self, table: impl Into<Arc<str>>, item: impl ToItem) -> Transaction {
+        self.with(table.into(), item.into_item().map(|item| Act::Write(Deed::Put(item))), None)
+    }
+
+    /// Deletes the item with this key, if it is there.
+    pub fn delete(self, table: impl Into<Arc<str>>, key: impl ToKey) -> Transaction {
+        self.with(table.into(), Ok(Act::Write(Deed::Delete(key.into_key()))), None)
+    }
+
+    /// Changes the item with this key, or makes it. `change` builds the update, as [`Items::update`](crate::Items::update)
+    /// begins it.
+    pub fn update(
+        self,
+        table: impl Into<Arc<str>>,
+        key: impl ToKey,
+        change: impl FnOnce(UpdateItem) -> UpdateItem,
+    ) -> Transaction {
+        let table = table.into();
+        let UpdateItem { key, changes, demands, .. } = change(self.client.items(table.clone()).update(key));
+        self.with(table, Ok(Act::Write(Deed::Update(key, changes))), demands.condition)
+    }
+
+    /// Writes nothing to the item with this key, but must find that it meets this condition.
+    pub fn check(self, table: impl Into<Arc<str>>, key: impl ToKey, condition: Condition) -> Transaction {
+        self.with(table.into(), Ok(Act::Check(key.into_key())), Some(condition))
+    }
+
+    /// Adds a condition to the action before this: the stored item must meet it.
+    pub fn when(mut self, condition: Condition) -> Transaction {
+        if let Some(action) = self.actions.last_mut() {
+            action.condition = Condition::all(action.condition.take(), condition);
+        }
+        self
+    }
+
+    /// Gives it a name, such as a UUID. For ten minutes, a transaction of this name has an effect only once, however often it
+    /// is sent. So it can be sent again after [`Error::OutcomeUnknown`]. Other actions under the same name fail with
+    /// [`Error::Invalid`].
+    pub fn named(mut self, name: u128) -> Transaction {
+        self.name = Some(name);
+        self
+    }
+
+    /// Lets [`Error::ConditionFailed`] hold the items that did not meet their conditions.
+    pub fn returning_old(mut self) -> Transaction {
+        self.return_old = true;
+        self
+    }
+
+    /// Lets it take this long, retries included, instead of what the client's configuration says.
+    pub fn within(mut self, timeout: Duration) -> Transaction {
+        self.client = self.client.within(timeout);
+        self
+    }
+
+    /// Carries it out, as awaiting it does.
+    ///
+    /// # Errors
+    /// See [`TransactionFailure`].
+    pub async fn send(self) -> Result<(), TransactionFailure> {
+        self.await
+    }
+
+    pub(super) async fn carry_out(self) -> Result<(), TransactionFailure> {
+        let mut client = self.client.for_one_request();
+        let transacted = loop {
+            let mut tables = Vec::new();
+            let transacted = self.carry_out_by(&client, &mut tables).await;
+            // As for single items: another table may have taken the name of one of them.
+            if !is_by_table(&transacted) || client.are_current(&tables).await {
+                break transacted?;
+            }
+            client = client.surely();
+        };
+        match transacted {
+            Transacted::Done { .. } | Transacted::Before => Ok(()),
+            Transacted::InProgress => Err(in_conflict().into()),
+            Transacted::OtherRequest => {
+                Err(Error::invalid("this idempotency token was already used with different actions").into())
+            }
+            Transacted::Cancelled(reasons) => {
+                let refused = reasons.into_iter().map(error_of).enumerate();
+                let refused = refused.filter_map(|(place, error)| Some((place, error?)));
+                Err(TransactionFailure::Refused(refused.collect()))
+            }
+        }
+    }
+
+    fn with(
+        mut self,
+        table: Arc<str>,
+        deed: Result<Act, ItemFault>,
+        condition: Option<Condition>,
+    ) -> Transaction {
+        self.actions.push(Action { table, deed, condition });
+        self
+    }
+
+    /// Sends it to the tables that the client knows by their names; these are told in any case.
+    async fn carry_out_by(
+        &self,
+        client: &Client,
+        tables: &mut Vec<Arc<TableRow>>,
+    ) -> Result<Transacted, Error> {
+        let mut actions = Vec::with_capacity(self.actions.len());
+        for Action { table, deed, condition } in &self.actions {
+            let deed = deed.as_ref().map_err(ItemFault::clone)?;
+            let (_, table) = client.open_table(table, || deed.hint()).await?;
+            tables.push(table.clone());
+            let (key, kind) = deed.encode(&table)?;
+            let condition = condition.as_ref().map(Condition::encode).transpose()?;
+            let return_old_on_failure = self.return_old;
+            actions.push(Transact { table, key, kind, condition, return_old_on_failure });
+        }
+        let name = self.name.map(|token| TransactName::new(token, &actions));
+        client.transact(&actions, name).await
+    }
+}
+
+impl Act {
+    fn hint(&self) -> KeyHint {
+        match self {
+            Act::Check(key) => key.hint(),
+            Act::Write(deed) => deed.hint(),
+        }
+    }
+
+    fn encode(&self, table: &TableRow) -> Result<(Vec<u8>, TransactKind), Error> {
+        let deed = match self {
+            Act::Check(key) => return Ok((key.encode(&table.schema)?, TransactKind::Check)),
+            Act::Write(deed) => deed,
+        };
+        let (key, item) = deed.encode(&table.schema)?;
+        let kind = match deed {
+            Deed::Put(_) => TransactKind::Put(item),
+            Deed::Delete(_) => TransactKind::Delete,
+            Deed::Update(_, changes) => {
+                TransactKind::Update { program: changes.encode(&table.schema)?, key_item: item }
+            }
+        };
+        Ok((key, kind))
+    }
+}
+
+/// The error that a single write would have had; nothing if nothing was wrong with the action.
+fn error_of(reason: TransactReason) -> Option<Error> {
+    let TransactReason { code, message, old, bytes } = reason;
+    Some(match code {
+        ReasonCode::None => return None,
+        ReasonCode::ConditionFailed => Error::ConditionFailed { old, charged_bytes: Some(bytes) },
+        ReasonCode::Conflict => in_conflict(),
+        ReasonCode::Invalid => Error::Invalid { message },
+        ReasonCode::CollectionFull => {
+            Error::CollectionFull { message: "the item collection size limit is exceeded".to_owned() }
+        }
+        ReasonCode::EmptyIndexKey => Error::IndexKey { message },
+    })
+}

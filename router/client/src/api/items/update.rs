@@ -1,0 +1,371 @@
+//! Updates of items, built into the programs that nodes run.
+
+use super::Items;
+use super::change::Demands;
+use super::condition::{AttributePath, check_program, shown};
+use super::fault::ItemFault;
+use super::key::ItemKey;
+use super::value::ToValue;
+use crate::api::attributes::check_name;
+use crate::error::Error;
+use evenkeel_expression::{Action, Path, SetOperand, Update, UpdateView};
+use evenkeel_model::{AttributeValue, KeySchema};
+
+/// Most changes in one update: as many as DynamoDB's longest expression has room for.
+const CHANGES_MAX: usize = 2048;
+/// Most changes that an error names.
+const CHANGES_TOLD_MAX: usize = 5;
+/// Most operands of programs that were made elsewhere.
+const OPERANDS_MAX: usize = 4 * CHANGES_MAX;
+
+const _: () = assert!(
+    OPERANDS_MAX + 4 * CHANGES_MAX < u16::MAX as usize,
+    "a change has at most 4 operands, with numbers of 16 bits"
+);
+
+/// Changes an item, or makes it if it is not there. Everything is read from the item as it was, then all changes are
+/// made at once.
+#[must_use = "nothing is written until this is awaited"]
+pub struct UpdateItem {
+    pub(super) items: Items,
+    pub(super) key: ItemKey,
+    pub(super) changes: Changes,
+    pub(super) demands: Demands,
+}
+
+impl UpdateItem {
+    /// Puts a value there, whether there was one or not.
+    pub fn set(mut self, path: impl Into<AttributePath>, value: impl ToValue) -> UpdateItem {
+        self.changes.set(path.into(), value);
+        self
+    }
+
+    /// Puts a value there if there is none.
+    pub fn set_if_missing(mut self, path: impl Into<AttributePath>, value: impl ToValue) -> UpdateItem {
+        self.changes.set_if_missing(path.into(), value);
+        self
+    }
+
+    /// Adds a number to the one that is there, or members to the set. What is missing counts as 0, or as an empty set.
+    /// Negative numbers subtract.
+    pub fn add(mut self, path: impl Into<AttributePath>, value: impl ToValue) -> UpdateItem {
+        self.changes.add(path.into(), value);
+        self
+    }
+
+    /// Removes an attribute, an entry of a map or an element of a list.
+    pub fn remove(mut self, path: impl Into<AttributePath>) -> UpdateItem {
+        self.changes.push(Action::Remove(path.into().into_path()));
+        self
+    }
+
+    /// Appends the elements of a list to the list that is there. What is missing counts as an empty list.
+    pub fn append(mut self, path: impl Into<AttributePath>, list: impl ToValue) -> UpdateItem {
+        self.changes.append(path.into(), list);
+        self
+    }
+
+    /// Takes the members of a [`Set`](crate::Set) out of the set that is there. An emptied set is removed.
+    pub fn take_from(mut self, path: impl Into<AttributePath>, set: impl ToValue) -> UpdateItem {
+        self.changes.take_from(path.into(), set);
+        self
+    }
+
+    /// Makes the changes of a program, too.
+    pub fn program(mut self, program: Update) -> UpdateItem {
+        self.changes.join(program);
+        self
+    }
+
+    /// Lets [`Written::new`](crate::Written::new) hold the item as it is now.
+    pub fn returning_new(mut self) -> UpdateItem {
+        self.demands.return_new = true;
+        self
+    }
+}
+
+/// The changes of an update as a program, or why they cannot be made.
+#[derive(Default)]
+pub(super) struct Changes {
+    program: Update,
+    fault: Option<ItemFault>,
+}
+
+impl Changes {
+    fn set(&mut self, path: AttributePath, value: impl ToValue) {
+        self.change(path, value.into_value(), |program, path, value| {
+            Action::Set(path, program.operand(SetOperand::Value(value)))
+        });
+    }
+
+    fn set_if_missing(&mut self, path: AttributePath, value: impl ToValue) {
+        self.change(path, value.into_value(), |program, path, value| {
+            let value = program.operand(SetOperand::Value(value));
+            Action::Set(path.clone(), program.operand(SetOperand::IfNotExists(path, value)))
+        });
+    }
+
+    fn add(&mut self, path: AttributePath, value: impl ToValue) {
+        let value = only(value, &["N", "SS", "NS", "BS"], "only numbers and sets can be added");
+        self.change(path, value, |_, path, value| Action::Add(path, value));
+    }
+
+    fn take_from(&mut self, path: AttributePath, set: impl ToValue) {
+        let set = only(set, &["SS", "NS", "BS"], "only a set can be deleted from a set");
+        self.change(path, set, |_, path, set| Action::Delete(path, set));
+    }
+
+    fn append(&mut self, path: AttributePath, list: impl ToValue) {
+        let list = only(list, &["L"], "only a list can be appended to a list");
+        self.change(path, list, |program, path, list| {
+            let none = program.operand(SetOperand::Value(AttributeValue::L(Vec::new())));
+            let found = program.operand(SetOperand::IfNotExists(path.clone(), none));
+            let more = program.operand(SetOperand::Value(list));
+            Action::Set(path, program.operand(SetOperand::ListAppend(found, more)))
+        });
+    }
+
+    /// Makes an action of a path and a value, and takes it in.
+    fn change(
+        &mut self,
+        path: AttributePath,
+        value: Result<AttributeValue, ItemFault>,
+        action: impl FnOnce(&mut Update, Path, AttributeValue) -> Action,
+    ) {
+        match value {
+            Ok(value) if self.program.actions.len() < CHANGES_MAX => {
+                let action = action(&mut self.program, path.into_path(), value);
+                self.program.actions.push(action);
+            }
+            Ok(_) => self.refuse(too_many()),
+            Err(fault) => self.refuse(path.fault(fault)),
+        }
+    }
+
+    fn push(&mut self, action: Action) {
+        match self.program.actions.len() {
+            ..CHANGES_MAX => self.program.actions.push(action),
+            _ => self.refuse(too_many()),
+        }
+    }
+
+    /// Keeps the first reason why the update cannot be made.
+    fn refuse(&mut self, fault: ItemFault) {
+        self.fault.get_or_insert(fault);
+    }
+
+    /// Appends a program. Its operands get new numbers.
+    fn join(&mut self, program: Update) {
+        if let Err(error) = UpdateView::check(&program.encode()) {
+            return self.refuse(ItemFault::new(error));
+        }
+        let before = self.program.operands.len();
+        if before + program.operands.len() > OPERANDS_MAX {
+            return self.refuse(too_many());
+        }
+        let before = u16::try_from(before).expect("at most OPERANDS_MAX");
+        self.program.operands.extend(program.operands.into_iter().map(|operand| match operand {
+            SetOperand::IfNotExists(path, other) => SetOperand::IfNotExists(path, other + before),
+            SetOperand::ListAppend(a, b) => SetOperand::ListAppend(a + before, b + before),
+            SetOperand::Plus(a, b) => SetOperand::Plus(a + before, b + before),
+            SetOperand::Minus(a, b) => SetOperand::Minus(a + before, b + before),
+            other => other,
+        }));
+        for action in program.actions {
+            self.push(match action {
+                Action::Set(path, operand) => Action::Set(path, operand + before),
+                other => other,
+            });
+        }
+    }
+
+    /// What is changed, for the end of an error.
+    pub(super) fn told(&self) -> String {
+        let mut targets = self.program.targets().map(shown);
+        let told: Vec<String> = targets.by_ref().take(CHANGES_TOLD_MAX).collect();
+        match (told.is_empty(), targets.count()) {
+            (true, _) => String::new(),
+            (false, 0) => format!("; the update changes {}", told.join(", ")),
+            (false, others) => format!("; the update changes {} and {others} others", told.join(", ")),
+        }
+    }
+
+    /// The program as nodes take it, if the table allows the changes.
+    pub(super) fn encode(&self, schema: &KeySchema) -> Result<Vec<u8>, Error> {
+        if let Some(fault) = &self.fault {
+            return Err(fault.clone().into());
+        }
+        let mut targets: Vec<&Path> = self.program.targets().collect();
+        for name in targets.iter().map(|path| path.root()) {
+            check_name(name)?;
+            if name == schema.partition.name || schema.sort.as_ref().is_some_and(|sort| sort.name == name) {
+                let message = format!("attribute {name} is part of the key, which an update cannot change");
+                return Err(Error::invalid(message));
+            }
+        }
+        // In this order a path stands right before those that it is the beginning of.
+        targets.sort_unstable();
+        if let Some(pair) = targets.windows(2).find(|pair| pair[1].steps().starts_with(pair[0].steps())) {
+            let [one, two] = [pair[0], pair[1]].map(shown);
+            return Err(Error::invalid(format!("update paths {one} and {two} overlap")));
+        }
+        check_program(self.program.encode())
+    }
+}
+
+fn too_many() -> ItemFault {
+    ItemFault::new(format!("an update can have at most {CHANGES_MAX} actions"))
+}
+
+/// The value, if it is of one of these types.
+fn only(value: impl ToValue, types: &[&str], rule: &str) -> Result<AttributeValue, ItemFault> {
+    let value = value.into_value()?;
+    let found = value.type_name();
+    if types.contains(&found) { Ok(value) } else { Err(ItemFault::new(format!("{rule}, not type {found}"))) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::items::condition::attribute;
+    use crate::api::items::value::Set;
+    use evenkeel_dynamodb::expression::{Placeholders, parse_update};
+    use evenkeel_model::{Attributes, ItemView, KeyAttribute, KeyType, encode_item};
+
+    fn schema() -> KeySchema {
+        KeySchema { partition: KeyAttribute { name: "port".to_owned(), key_type: KeyType::S }, sort: None }
+    }
+
+    fn stored(value: impl ToValue) -> AttributeValue {
+        value.into_value().unwrap()
+    }
+
+    fn made(change: impl FnOnce(&mut Changes)) -> Changes {
+        let mut changes = Changes::default();
+        change(&mut changes);
+        changes
+    }
+
+    fn reason(changes: &Changes) -> String {
+        changes.encode(&schema()).expect_err("it cannot be made").to_string()
+    }
+
+    /// What a program makes of an item that has everything, and of none.
+    fn outcomes(program: &[u8]) -> [Result<Option<Attributes>, String>; 2] {
+        let key = Attributes::from_iter([("port", stored("Hull"))]);
+        let item = Attributes::from_iter([
+            ("port", stored("Hull")),
+            ("ship", stored("Meteor")),
+            ("visits", stored(4)),
+            ("crew", stored(&["Ada"])),
+            ("flags", stored(Set(["red", "blue"]))),
+        ]);
+        let (key, item) = (encode_item(&key), encode_item(&item));
+        let (key, item) = (ItemView::check(&key).unwrap(), ItemView::check(&item).unwrap());
+        let program = UpdateView::check(program).unwrap();
+        [Some(&item), None].map(|item| program.apply(item, &key).map_err(|error| error.to_string()))
+    }
+
+    #[test]
+    fn updates_change_items_as_their_texts_do() {
+        let crew = || attribute("crew");
+        let cases = [
+            (made(|all| all.set("ship".into(), "Aurora")), "SET ship = :aurora"),
+            (made(|all| all.set(crew().element(0), "Aurora")), "SET crew[0] = :aurora"),
+            (
+                made(|all| all.set_if_missing("ship".into(), "Aurora")),
+                "SET ship = if_not_exists(ship, :aurora)",
+            ),
+            (made(|all| all.add("visits".into(), 1)), "ADD visits :one"),
+            (made(|all| all.add("flags".into(), Set(["green"]))), "ADD flags :green"),
+            (made(|all| all.push(Action::Remove(Path::attribute("ship")))), "REMOVE ship"),
+            (made(|all| all.take_from("flags".into(), Set(["red"]))), "DELETE flags :red"),
+            (made(|all| all.take_from("flags".into(), Set(["red", "blue"]))), "DELETE flags :both"),
+            (
+                made(|all| all.append(crew(), &["Ben", "Cy"])),
+                "SET crew = list_append(if_not_exists(crew, :nobody), :two)",
+            ),
+            (
+                made(|all| {
+                    all.set_if_missing("captain".into(), "Aurora");
+                    all.add("visits".into(), 1);
+                    all.append(crew(), &["Ben", "Cy"]);
+                }),
+                "SET captain = if_not_exists(captain, :aurora), crew = list_append(if_not_exists(crew, :nobody), :two) ADD visits :one",
+            ),
+        ];
+        let values = [
+            (":aurora", stored("Aurora")),
+            (":one", stored(1)),
+            (":green", stored(Set(["green"]))),
+            (":red", stored(Set(["red"]))),
+            (":both", stored(Set(["red", "blue"]))),
+            (":nobody", AttributeValue::L(Vec::new())),
+            (":two", stored(&["Ben", "Cy"])),
+        ];
+        let values = values.map(|(key, value)| (key.to_owned(), value)).into();
+        let placeholders = Placeholders::new(None, Some(values), true, "").unwrap();
+        for (built, text) in cases {
+            let parsed = parse_update(text, &placeholders).unwrap();
+            let expected = outcomes(&parsed.encode());
+            assert_eq!(outcomes(&built.encode(&schema()).unwrap()), expected, "{text}");
+            let joined = made(|all| {
+                all.set_if_missing("other".into(), 7);
+                all.join(parsed);
+            });
+            let with_other = outcomes(&joined.encode(&schema()).unwrap());
+            for (joined, alone) in with_other.into_iter().zip(expected) {
+                let without = |item: Attributes| {
+                    Attributes::new(item.into_vec().into_iter().filter(|a| a.name != "other").collect())
+                };
+                let key_only = Attributes::from_iter([("port", stored("Hull"))]);
+                assert_eq!(
+                    joined.map(|item| item.map(without)),
+                    alone.map(|item| item.or(Some(key_only))),
+                    "{text}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_changed_is_refused_with_the_attribute() {
+        let cargo = || attribute("cargo");
+        let cases = [
+            (made(|all| all.set("port".into(), "Oslo")), "attribute port is part of the key"),
+            (made(|all| all.set("".into(), 1)), "an attribute name must have 1 to 65535 bytes"),
+            (made(|all| all.set(cargo().entry("tons"), f64::NAN)), "attribute cargo.tons: The parameter"),
+            (
+                made(|all| all.add("ship".into(), "x")),
+                "attribute ship: only numbers and sets can be added, not type S",
+            ),
+            (
+                made(|all| all.take_from("ship".into(), 1)),
+                "attribute ship: only a set can be deleted from a set",
+            ),
+            (made(|all| all.append("ship".into(), "x")), "attribute ship: only a list can be appended"),
+            (
+                made(|all| {
+                    all.set(cargo().entry("tons"), 1);
+                    all.set("ship".into(), 1);
+                    all.set(cargo(), 1);
+                }),
+                "update paths cargo and cargo.tons overlap",
+            ),
+            (
+                made(|all| (0..=CHANGES_MAX).for_each(|n| all.set(cargo().element(n as u32), 1))),
+                "at most 2048 actions",
+            ),
+            (
+                made(|all| {
+                    all.join(Update { operands: vec![], actions: vec![Action::Set(Path::attribute("a"), 0)] })
+                }),
+                "invalid compiled expression",
+            ),
+        ];
+        for (changes, expected) in cases {
+            let refused = reason(&changes);
+            assert!(refused.contains(expected), "{refused}");
+        }
+    }
+}

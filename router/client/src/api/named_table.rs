@@ -1,0 +1,137 @@
+//! Requests that name their table. They tell what they know of their key before they know the table, so that one look-up
+//! finds both the table and the partition.
+
+use crate::api::table_lookup::KeyHint;
+use crate::client::Client;
+use crate::error::Error;
+use crate::limits::CONFIRM_PATIENCE;
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::limits::{ITEM_KEY_BYTES_MAX, KEY_ATTRIBUTE_NAME_BYTES_MAX, PARTITION_KEY_BYTES_MAX};
+use evenkeel_model::{Attribute, AttributeValue, Attributes, encode_item};
+use std::sync::Arc;
+use tokio::time::timeout;
+
+/// Most bytes of attributes that a look-up takes along. Items that have more are looked up once their table is known.
+const ATTRIBUTES_BYTES_MAX: usize = 8 * 1024;
+
+/// Does something with the table of a name; `$hint` tells what is known of the key. If the request is refused because of
+/// its table, and another one has taken the name since the client heard of it, all begins again with that one. The whole
+/// has the time of one operation.
+macro_rules! with_table {
+    ($client:expr, $name:expr, $hint:expr, |$opened:ident, $table:ident| $work:expr) => {{
+        let mut client = $client.for_one_request();
+        loop {
+            let ($opened, $table) = client.open_table($name, $hint).await?;
+            let result = async { $work }.await;
+            let is_settled = !$crate::api::named_table::is_by_table(&result)
+                || $opened.are_current(std::slice::from_ref(&$table)).await;
+            if is_settled {
+                break result;
+            }
+            client = $opened.surely();
+        }
+    }};
+}
+pub(crate) use with_table;
+
+/// Whether a request was refused because of its table, or may have been.
+pub(crate) fn is_by_table<T>(result: &Result<T, Error>) -> bool {
+    matches!(result, Err(Error::TableNotFound { .. } | Error::TableInUse { .. } | Error::Invalid { .. }))
+}
+
+impl Client {
+    /// Whether these tables are still the ones of their names, with the same indexes. Ask this before you refuse a request
+    /// because of their keys: a table may have been made anew since the client heard of it. If there is no quick answer, this
+    /// returns true.
+    pub async fn are_current(&self, tables: &[Arc<TableRow>]) -> bool {
+        let client = self.surely();
+        let asking = async {
+            for table in tables {
+                match client.open_table(&table.name, || KeyHint::Nothing).await {
+                    Ok((_, newest)) if (newest.id, newest.version) != (table.id, table.version) => {
+                        return false;
+                    }
+                    Err(Error::TableNotFound { .. } | Error::TableInUse { .. }) => return false,
+                    _ => {}
+                }
+            }
+            true
+        };
+        timeout(CONFIRM_PATIENCE, asking).await.unwrap_or(true)
+    }
+}
+
+impl KeyHint {
+    /// The key is among these attributes, whichever of them it is.
+    pub fn among(item: &Attributes) -> KeyHint {
+        let keys = item.iter().filter(|attribute| may_be_key(attribute)).cloned();
+        let encoded = encode_item(&Attributes::new(keys.collect()));
+        if encoded.len() <= ATTRIBUTES_BYTES_MAX { KeyHint::Item(encoded) } else { KeyHint::Nothing }
+    }
+
+    /// The key is this one, encoded; or reading begins at this end of a range.
+    pub fn at(key: Vec<u8>) -> KeyHint {
+        if key.len() <= ITEM_KEY_BYTES_MAX { KeyHint::Encoded(key) } else { KeyHint::Nothing }
+    }
+}
+
+fn may_be_key(Attribute { name, value }: &Attribute) -> bool {
+    let is_scalar = matches!(value, AttributeValue::S(_) | AttributeValue::N(_) | AttributeValue::B(_));
+    is_scalar && value.size_bytes() <= PARTITION_KEY_BYTES_MAX && name.len() <= KEY_ATTRIBUTE_NAME_BYTES_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::tables::CreateTable;
+    use crate::testing::Cluster;
+    use evenkeel_model::{ItemView, KeyType, Number};
+    use tokio::time::Instant;
+
+    fn text(bytes: usize) -> AttributeValue {
+        AttributeValue::S("x".repeat(bytes))
+    }
+
+    /// Two looks at when the parts of a request must have ended, and when what goes on behind its answer.
+    async fn deadlines(client: &Client) -> Result<[Instant; 3], Error> {
+        with_table!(client, "berths", || KeyHint::Nothing, |opened, table| {
+            Ok([opened.deadline(), opened.surely().deadline(), opened.untraced().deadline()])
+        })
+    }
+
+    #[tokio::test]
+    async fn the_look_up_of_a_table_takes_its_time_from_the_request() {
+        let cluster = Cluster::start().await;
+        let client = cluster.client().await;
+        let table = CreateTable::with_keys("berths", ("port", KeyType::S), None);
+        client.create_table_if_missing(table).await.unwrap();
+        let [first, second, behind] = deadlines(&client).await.unwrap();
+        assert_eq!(first, second);
+        assert!(behind > first && client.deadline() > first, "others have time of their own");
+    }
+
+    /// The names of the attributes that a look-up takes along.
+    fn taken(item: &Attributes) -> Option<Vec<String>> {
+        let KeyHint::Item(item) = KeyHint::among(item) else { return None };
+        let attributes = ItemView::check(&item).unwrap().to_attributes().into_vec();
+        Some(attributes.into_iter().map(|attribute| attribute.name).collect())
+    }
+
+    #[test]
+    fn what_cannot_be_a_key_is_not_taken_along_and_nothing_if_it_is_too_much() {
+        let long = "n".repeat(KEY_ATTRIBUTE_NAME_BYTES_MAX + 1);
+        let item = [
+            ("blob", AttributeValue::B(vec![0])),
+            ("flag", AttributeValue::Bool(true)),
+            ("list", AttributeValue::L(vec![text(1)])),
+            ("long", text(PARTITION_KEY_BYTES_MAX + 1)),
+            ("number", AttributeValue::N(Number::from(7))),
+            ("text", text(PARTITION_KEY_BYTES_MAX)),
+            (long.as_str(), text(1)),
+        ];
+        let expected = ["blob", "number", "text"].map(str::to_owned).to_vec();
+        assert_eq!(taken(&Attributes::from_iter(item)), Some(expected));
+        let many = (0..5).map(|number| (number.to_string(), text(PARTITION_KEY_BYTES_MAX)));
+        assert_eq!(taken(&Attributes::from_iter(many)), None);
+    }
+}

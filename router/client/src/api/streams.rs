@@ -1,0 +1,266 @@
+//! Streams: the changes of a table's items, in the order in which they were made.
+
+use crate::api::attributes::Bounds;
+use crate::api::encoded::{Owner, stored};
+use crate::api::page::StoredItem;
+use crate::client::Client;
+use crate::error::Error;
+use crate::limits::HEARD_LATELY;
+use crate::routing::call::{Request, Seeks};
+use crate::routing::fan_out::ask_each;
+use crate::transport::connection::LaneChoice;
+use bytes::Bytes;
+use evenkeel_caller::{Effect, Route};
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::changes::Turn;
+use evenkeel_model::limits::PAGE_BYTES_MAX;
+use evenkeel_model::{PartitionId, Slot};
+use evenkeel_wire::message::{ArchivedRow, AskFeed, Changes, FeedState, ReadChanges, ShardState, Sought};
+use evenkeel_wire::{DecodeError, Frame, decode, encode};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// Bytes of a [`Turn`] in a key.
+const TURN_BYTES: usize = 10;
+
+/// A shard of a table's stream: the records that one partition has made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FeedShard {
+    /// The least key of the partition that keeps them now; whoever owns this key is asked for them.
+    pub lower: Vec<u8>,
+    /// The partition that has made them.
+    pub partition: PartitionId,
+    /// The one whose split has made that partition, if there were records before.
+    pub parent: Option<PartitionId>,
+    /// They stand behind this slot.
+    pub begins: Slot,
+    /// The slot behind which there are none, if the partition was split.
+    pub ends: Option<Slot>,
+    /// Behind this slot there were none when the cluster was asked.
+    pub last: Slot,
+    /// When the first one may have been made, in milliseconds since the Unix epoch.
+    pub began_ms: u64,
+}
+
+/// Records of a shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FeedPage {
+    /// Where to go on; nothing if the shard has ended.
+    pub next: Option<Turn>,
+    /// The first record that is still there.
+    pub oldest: Turn,
+    /// The changes with their places, as [`Change::parse`](crate::model::changes::Change::parse) reads them.
+    pub changes: Vec<(Turn, StoredItem)>,
+}
+
+impl Client {
+    /// The shards of a table's stream that can be read, parents before the shards that have followed them.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn feed_shards(&self, table: &TableRow) -> Result<Vec<FeedShard>, Error> {
+        let deadline = self.deadline();
+        let ask = self.ask_shards(table, deadline);
+        Ok(self.inner().shards.get(table.id, deadline, |_, _| false, ask).await?.to_vec())
+    }
+
+    /// The same, for those who read a long list in parts: what the client has heard some seconds ago will do if it
+    /// `suffices`.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn feed_shards_lately(
+        &self,
+        table: &TableRow,
+        suffices: impl Fn(&[FeedShard]) -> bool,
+    ) -> Result<Vec<FeedShard>, Error> {
+        let deadline = self.deadline();
+        let ask = self.ask_shards(table, deadline);
+        let suffices = |asked: Instant, all: &[FeedShard]| asked.elapsed() < HEARD_LATELY && suffices(all);
+        Ok(self.inner().shards.get(table.id, deadline, suffices, ask).await?.to_vec())
+    }
+
+    /// The shard of this partition, if it can be read. All partitions of the table are asked only if the client has not heard
+    /// of the shard yet. The records of a shard stay where they are, also when partitions are split.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn feed_shard(
+        &self,
+        table: &TableRow,
+        partition: PartitionId,
+    ) -> Result<Option<FeedShard>, Error> {
+        let deadline = self.deadline();
+        let ask = self.ask_shards(table, deadline);
+        let is_it = |shard: &FeedShard| shard.partition == partition;
+        let known = self.inner().shards.get(table.id, deadline, |_, all| all.iter().any(is_it), ask).await?;
+        let Some(known) = known.iter().find(|shard| is_it(shard)) else { return Ok(None) };
+        let (_, feed) = self.inner().call(&AskShards { table, key: &known.lower }, deadline).await?;
+        let now = feed.shards.iter().find(|now| now.partition == partition);
+        Ok(now.map(|now| FeedShard::of(now, &feed)))
+    }
+
+    async fn ask_shards(&self, table: &TableRow, deadline: Instant) -> Result<Vec<FeedShard>, Error> {
+        let table = Arc::new(table.clone());
+        let feeds = ask_each(|key| {
+            let (client, table) = (self.clone(), table.clone());
+            async move { client.inner().call(&AskShards { table: &table, key: &key }, deadline).await }
+        });
+        let mut shards = Vec::new();
+        for feed in feeds.await? {
+            shards.extend(feed.shards.iter().map(|shard| FeedShard::of(shard, &feed)));
+        }
+        // Whoever follows a split begins later than what was there before it.
+        shards.sort_by_key(|shard| (shard.began_ms, shard.begins, shard.partition));
+        Ok(shards)
+    }
+
+    /// Reads at most `records_max` records of a shard, beginning with the one at `from` or the next one behind it. The shard
+    /// may have ended since somebody asked for it.
+    ///
+    /// # Errors
+    /// See [`Error`]; [`Error::Invalid`] if the table has no stream.
+    pub async fn read_changes(
+        &self,
+        table: &TableRow,
+        shard: &FeedShard,
+        from: Turn,
+        records_max: u32,
+    ) -> Result<FeedPage, Error> {
+        let stream = table.duties.stream.ok_or_else(|| Error::invalid("the table has no stream"))?;
+        let (deadline, key) = (self.deadline(), shard.lower.as_slice());
+        let read = ReadShard { table, shard, stream: stream.since, from, records_max };
+        let page = self.inner().call(&read, deadline).await?;
+        if shard.ends.is_some() {
+            return Ok(page);
+        }
+        // If its partition was split, the left half goes on with the same feed, but these are records of another shard.
+        let (_, feed) = self.inner().call(&AskShards { table, key }, deadline).await?;
+        let now = feed.shards.iter().find(|now| now.partition == shard.partition);
+        // One that is not named any more has ended without records, or they are gone.
+        let end = now.map_or(Some(Slot(0)), |now| now.ends);
+        Ok(match end {
+            Some(end) => page.before(end),
+            None => page,
+        })
+    }
+}
+
+impl FeedShard {
+    fn of(state: &ShardState, feed: &FeedState) -> FeedShard {
+        let ShardState { partition, parent, begins, ends, began_ms } = *state;
+        let last = ends.map_or(feed.end, |end| end.min(feed.end));
+        FeedShard { lower: feed.lower.clone(), partition, parent, begins, ends, last, began_ms }
+    }
+}
+
+impl FeedPage {
+    /// What of it stands before a slot, with which the shard ends.
+    fn before(mut self, end: Slot) -> FeedPage {
+        self.changes.retain(|(turn, _)| turn.slot < end);
+        self.next = self.next.filter(|next| next.slot < end);
+        self
+    }
+}
+
+/// Asks the partition that owns a key about its feed; yields also which keys it owns.
+struct AskShards<'a> {
+    table: &'a TableRow,
+    key: &'a [u8],
+}
+
+impl Request for AskShards<'_> {
+    type Route = (Owner, Bounds);
+    type Answer = (Bounds, FeedState);
+    const EFFECT: Effect = Effect::Read;
+    const LANE: LaneChoice = LaneChoice::BySize;
+
+    fn seeks(&self) -> Seeks<'_> {
+        Seeks { table: self.table, sought: Sought::Owner, key: self.key }
+    }
+
+    fn route(&self, route: &Route) -> Self::Route {
+        (route.into(), (route.lower.clone(), route.upper.clone()))
+    }
+
+    fn encode(&self, (owner, _): &Self::Route, request_id: u64, timeout_us: u64) -> Bytes {
+        let Owner { partition, generation } = *owner;
+        encode(&AskFeed { partition, generation }, request_id, timeout_us)
+    }
+
+    fn read(&self, (_, owned): &Self::Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+        Ok((owned.clone(), decode::<FeedState>(frame)?.into()))
+    }
+}
+
+/// Reads records of a shard.
+struct ReadShard<'a> {
+    table: &'a TableRow,
+    shard: &'a FeedShard,
+    stream: u64,
+    from: Turn,
+    records_max: u32,
+}
+
+impl Request for ReadShard<'_> {
+    type Route = Owner;
+    type Answer = FeedPage;
+    const EFFECT: Effect = Effect::Read;
+    const LANE: LaneChoice = LaneChoice::Bulk;
+
+    fn seeks(&self) -> Seeks<'_> {
+        Seeks { table: self.table, sought: Sought::Owner, key: &self.shard.lower }
+    }
+
+    fn route(&self, route: &Route) -> Owner {
+        route.into()
+    }
+
+    fn encode(&self, route: &Owner, request_id: u64, timeout_us: u64) -> Bytes {
+        let Owner { partition, generation } = *route;
+        let ReadShard { shard, stream, from, records_max, .. } = *self;
+        let (before, bytes_max) = (shard.ends, PAGE_BYTES_MAX as u32);
+        let read = ReadChanges { partition, generation, stream, from, before, records_max, bytes_max };
+        encode(&read, request_id, timeout_us)
+    }
+
+    fn read(&self, _: &Owner, frame: &Frame) -> Result<FeedPage, DecodeError> {
+        let page = decode::<Changes>(frame)?;
+        let change = |row: &ArchivedRow<'_>| Some((turn_of(&row.key)?, stored(frame, Some(&*row.item))?));
+        let changes: Option<Vec<_>> = page.rows.iter().map(change).collect();
+        Ok(FeedPage {
+            next: page.next.as_ref().map(Turn::from),
+            oldest: (&page.oldest).into(),
+            changes: changes.ok_or_else(|| DecodeError::Malformed("invalid change record key".to_owned()))?,
+        })
+    }
+}
+
+/// The turn with which the key of a change ends.
+fn turn_of(key: &[u8]) -> Option<Turn> {
+    Turn::from_bytes(key.last_chunk::<TURN_BYTES>()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_ends_with_its_shard() {
+        let turn = |slot| Turn::first_of(Slot(slot));
+        let page = |next, slots: &[u64]| {
+            let change = |slot: &u64| (turn(*slot), StoredItem::new(Bytes::new()));
+            FeedPage { next: Some(turn(next)), oldest: turn(1), changes: slots.iter().map(change).collect() }
+        };
+        let ended = FeedPage { next: None, ..page(0, &[3, 4]) };
+        let cases = [
+            (page(5, &[3, 4]), page(5, &[3, 4])),
+            (page(6, &[3, 4]), ended.clone()),
+            (page(9, &[3, 4, 7, 8]), ended),
+            (page(9, &[7, 8]), FeedPage { next: None, ..page(0, &[]) }),
+        ];
+        for (found, expected) in cases {
+            assert_eq!(found.before(Slot(6)), expected);
+        }
+    }
+}

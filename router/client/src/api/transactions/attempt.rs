@@ -1,0 +1,176 @@
+//! One attempt to carry out a transaction: the steps that [`evenkeel_caller::Transaction`] names, done.
+
+use super::parts::{Answer, FinishPart, PreparePart};
+use super::{PAUSE_FIRST, Transact, TransactReason, Transacted, ledger, new_number, wait};
+use crate::client::Client;
+use crate::error::Error;
+use crate::routing::call::Manner;
+use crate::transport::race::all;
+use evenkeel_caller::{Heard, Step, Transaction, Verdict};
+use evenkeel_wire::message::{ReasonCode, RequestName};
+
+/// An attempt, and what was learnt in it.
+pub(super) struct Attempt<'a> {
+    pub(super) client: &'a Client,
+    pub(super) manner: Manner<'a>,
+    pub(super) actions: &'a [Transact],
+    /// The places of the actions that each partition gets.
+    pub(super) groups: Vec<Vec<usize>>,
+    pub(super) number: u128,
+    pub(super) request: RequestName,
+    pub(super) time: u64,
+    /// When it was decided; 0 before.
+    decided: u64,
+    /// What groups have answered.
+    answers: Vec<Option<Answer>>,
+    /// Why the first step that was not done was not.
+    error: Option<Error>,
+}
+
+/// How a step has ended, and the answer of a group that was asked.
+type Ended = Result<(Heard, Option<Answer>), Error>;
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(
+        client: &'a Client,
+        manner: Manner<'a>,
+        actions: &'a [Transact],
+        groups: Vec<Vec<usize>>,
+        request: RequestName,
+        time: u64,
+    ) -> Attempt<'a> {
+        let answers = groups.iter().map(|_| None).collect();
+        let (number, decided, error) = (new_number(), 0, None);
+        Attempt { client, manner, actions, groups, number, request, time, decided, answers, error }
+    }
+
+    /// Does all steps; yields what has become of it.
+    pub(super) async fn carry_out(&mut self) -> Verdict {
+        let mut transaction = Transaction::new(self.groups.len());
+        loop {
+            let steps = transaction.steps();
+            if steps.is_empty() {
+                return transaction.verdict().unwrap_or(Verdict::Unknown);
+            }
+            if steps.contains(&Step::Decide) {
+                // Partitions go on from this time, so it is none of a clock that they have not agreed to.
+                self.decided = self.latest().max(self.time) + 1;
+            }
+            let doing: Vec<_> = steps.iter().map(|step| self.carry_out_step(*step)).collect();
+            let ended = all(doing).await;
+            for (step, ended) in steps.into_iter().zip(ended) {
+                let heard = self.note(step, ended);
+                transaction.hear(step, heard);
+            }
+        }
+    }
+
+    async fn carry_out_step(&self, step: Step) -> Ended {
+        let heard = match step {
+            Step::Open => ledger::open(self).await?,
+            Step::Prepare(group) => {
+                let part = PreparePart { attempt: self, places: &self.groups[group] };
+                let answer = self.client.inner().followed(&part, self.manner).await?;
+                return Ok((Heard::Prepared(answer.state), Some(answer)));
+            }
+            Step::Decide => ledger::decide(self, self.decided).await?,
+            Step::Finish(group, commits) => self.finish(group, commits).await?,
+            Step::Close => {
+                ledger::close(self);
+                Heard::Done
+            }
+        };
+        Ok((heard, None))
+    }
+
+    /// Has a group carry out the decision. To commit, it is asked for as long as there is time.
+    async fn finish(&self, group: usize, commits: bool) -> Result<Heard, Error> {
+        let action = &self.actions[self.groups[group][0]];
+        let decided = if commits { self.decided } else { 0 };
+        let part = FinishPart { action, number: self.number, commits, decided };
+        let mut pause = PAUSE_FIRST;
+        loop {
+            let error = match self.client.inner().followed(&part, self.manner).await {
+                // With its table went what it had prepared.
+                Ok(()) | Err(Error::TableNotFound { .. }) => return Ok(Heard::Done),
+                Err(error) => error,
+            };
+            if !commits || !wait(&mut pause, self.manner.deadline).await {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Takes note of how a step has ended.
+    fn note(&mut self, step: Step, ended: Ended) -> Heard {
+        match ended {
+            Ok((heard, answer)) => {
+                if let Step::Prepare(group) = step {
+                    self.answers[group] = answer;
+                }
+                heard
+            }
+            Err(error) => {
+                let heard = match error {
+                    Error::OutcomeUnknown { .. } => Heard::Lost,
+                    _ => Heard::Refused,
+                };
+                // Why it is cancelled is known by then.
+                if !matches!(step, Step::Finish(_, false)) {
+                    self.error.get_or_insert(error);
+                }
+                heard
+            }
+        }
+    }
+
+    /// The greatest time that a group has answered.
+    pub(super) fn latest(&self) -> u64 {
+        self.answers.iter().flatten().map(|answer| answer.latest).max().unwrap_or(0)
+    }
+
+    /// How many items the largest group has.
+    pub(super) fn largest(&self) -> usize {
+        self.groups.iter().map(Vec::len).max().unwrap_or(0)
+    }
+
+    /// What groups have said of each action.
+    fn said(&self) -> Vec<TransactReason> {
+        let nothing = TransactReason { code: ReasonCode::None, message: String::new(), old: None, bytes: 0 };
+        let mut said = vec![nothing; self.actions.len()];
+        for (places, answer) in self.groups.iter().zip(&self.answers) {
+            let reasons = answer.iter().flat_map(|answer| &answer.reasons);
+            for (place, reason) in places.iter().zip(reasons) {
+                said[*place] = reason.clone();
+            }
+        }
+        said
+    }
+
+    /// Why nothing was written, for each action.
+    ///
+    /// # Errors
+    /// A step could not be done, so that nobody knows that of all actions.
+    pub(super) fn reasons(&mut self) -> Result<Vec<TransactReason>, Error> {
+        self.error.take().map_or_else(|| Ok(self.said()), Err)
+    }
+
+    /// That all is written, with what is known of the items before.
+    pub(super) fn done(&self) -> Transacted {
+        let each = self.actions.iter().zip(self.said());
+        let (bytes, old) = each.map(|(action, said)| (action.new_bytes().max(said.bytes), said.old)).unzip();
+        Transacted::Done { bytes, old }
+    }
+
+    /// The error if nobody knows what has become of it.
+    pub(super) fn unknown(&mut self) -> Error {
+        match self.error.take() {
+            Some(error @ Error::OutcomeUnknown { .. }) => error,
+            error => {
+                let message =
+                    error.map_or_else(|| "there was no time left".to_owned(), |error| error.to_string());
+                Error::OutcomeUnknown { message }
+            }
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Binds a request token to one set of actions for ten minutes, whatever items they touch.
+//!
+//! The partition of a transaction's first item detects replays, atomically with the commit. It cannot see a request that
+//! reuses the token for other items. So the coordinator first claims the token in a ledger row whose key depends on the
+//! token alone. The row counts the requests that may have committed under it; at zero the token is free again.
+
+use super::ledger::Write;
+use super::{Transact, TransactName, hash_actions, now_ns};
+use crate::api::encoded::Change;
+use crate::api::items::{ToValue, attribute};
+use crate::client::Client;
+use crate::error::Error;
+use crate::routing::call::{Manner, random};
+use evenkeel_expression::{Action, Path, Update};
+use evenkeel_model::catalogue::duties::ledger::{GONE_AT, ID};
+use evenkeel_model::key::encode_key;
+use evenkeel_model::limits::TOKENS_KEPT_MS;
+use evenkeel_model::{AttributeValue, Attributes, KeyValue, encode_item};
+use serde::Deserialize;
+use std::time::Duration;
+
+/// Makes the id 17 bytes long. Nodes settle only rows with an id of 16 bytes, and simply delete others when they expire.
+const ID_PREFIX: u8 = b't';
+/// The attribute that counts the requests that hold the claim.
+const HOLDERS: &str = "holders";
+/// The attribute that holds [`Row::nonce`].
+const NONCE: &str = "nonce";
+
+/// One request's hold on a token. Dropping it leaves the token bound until the row expires.
+pub(super) struct Claim<'a> {
+    client: &'a Client,
+    manner: Manner<'a>,
+    id: Vec<u8>,
+    nonce: u64,
+}
+
+/// The attributes of a claim's row that never change.
+#[derive(Deserialize)]
+struct Row {
+    /// Distinguishes this claim from earlier and later ones of the same token.
+    nonce: u64,
+    /// [`TransactName::hash`].
+    hash: u64,
+    /// A hash over table names instead of ids: a request stays the same when its table is deleted and created again.
+    hash_by_name: u64,
+}
+
+impl<'a> Claim<'a> {
+    /// Claims the token, or joins the claim of an identical request. Returns `None` if a different request holds it.
+    ///
+    /// # Errors
+    /// Never [`Error::OutcomeUnknown`]: no item has been written yet.
+    pub(super) async fn acquire(
+        client: &'a Client,
+        manner: Manner<'a>,
+        name: TransactName,
+        actions: &[Transact],
+    ) -> Result<Option<Claim<'a>>, Error> {
+        let hash_by_name = hash_actions(actions, |hash, table| hash.update(table.name.as_bytes()));
+        let own = Row { nonce: random(), hash: name.hash, hash_by_name };
+        let id = [&[ID_PREFIX][..], &name.token.to_be_bytes()].concat();
+        let mut claim = Claim { client, manner, id, nonce: own.nonce };
+        match claim.create_or_join(&own).await {
+            Ok(is_held) => Ok(is_held.then_some(claim)),
+            Err(Error::OutcomeUnknown { message }) => Err(Error::Unavailable { message }),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Gives up the hold of a request that certainly wrote nothing. If this fails, the token stays bound to the same
+    /// actions until the row expires.
+    pub(super) async fn release(self) {
+        if let Err(error) = self.add_holders(self.nonce, -1).await {
+            tracing::debug!(%error, "the token of a failed transaction was not released");
+        }
+    }
+
+    async fn create_or_join(&mut self, own: &Row) -> Result<bool, Error> {
+        loop {
+            let found: Row = match self.create(own).await {
+                Err(Error::ConditionFailed { old: Some(old), .. }) => old.to().map_err(Error::internal)?,
+                // Ask again if the answer lacks the row.
+                Err(Error::ConditionFailed { old: None, .. }) => continue,
+                created => return created.map(|()| true),
+            };
+            if found.hash != own.hash && found.hash_by_name != own.hash_by_name {
+                return Ok(false);
+            }
+            match self.add_holders(found.nonce, 1).await {
+                // The row was replaced in between. The deadline bounds this loop.
+                Err(Error::ConditionFailed { .. }) => {}
+                joined => {
+                    self.nonce = found.nonce;
+                    return joined.map(|()| true);
+                }
+            }
+        }
+    }
+
+    async fn create(&self, row: &Row) -> Result<(), Error> {
+        let now_s = Duration::from_nanos(now_ns()).as_secs();
+        let numbers = [
+            (NONCE, row.nonce),
+            ("hash", row.hash),
+            ("hash_by_name", row.hash_by_name),
+            (HOLDERS, 1),
+            (GONE_AT, now_s + TOKENS_KEPT_MS / 1000),
+        ];
+        let numbers = numbers.map(|(name, number)| (name, AttributeValue::N(number.into())));
+        let item = encode_item(&numbers.into_iter().chain([self.id_attribute()]).collect());
+        let is_over = attribute(HOLDERS).equals(0).or(attribute(GONE_AT).less_than(now_s));
+        self.write(Change::Put(&item), attribute(ID).is_missing().or(is_over).encode()?).await
+    }
+
+    async fn add_holders(&self, nonce: u64, count: i64) -> Result<(), Error> {
+        let add = Action::Add(Path::attribute(HOLDERS), count.into_value()?);
+        let program = Update { operands: Vec::new(), actions: vec![add] }.encode();
+        let key_item = encode_item(&Attributes::from_iter([self.id_attribute()]));
+        let change = Change::Update { program: &program, key_item: &key_item };
+        self.write(change, attribute(NONCE).equals(nonce).encode()?).await
+    }
+
+    fn id_attribute(&self) -> (&'static str, AttributeValue) {
+        (ID, AttributeValue::B(self.id.clone()))
+    }
+
+    async fn write(&self, change: Change<'_>, condition: Vec<u8>) -> Result<(), Error> {
+        let key = encode_key(&KeyValue::B(self.id.clone()), None);
+        Write { key, change, condition: Some(condition) }.carry_out(self.client, self.manner).await
+    }
+}

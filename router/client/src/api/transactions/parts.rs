@@ -1,0 +1,186 @@
+//! What one partition is asked of a transaction.
+
+use super::attempt::Attempt;
+use super::{Transact, TransactKind, TransactReason};
+use crate::api::encoded::{Owner, stored};
+use crate::api::page::StoredItem;
+use crate::routing::call::{Request, Seeks};
+use crate::transport::connection::LaneChoice;
+use bytes::Bytes;
+use evenkeel_caller::{Effect, Route};
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_wire::message::{
+    ActionKind, ArchivedVersioned, Done, Finish, FoundTogether, GetTogether, Prepare, Prepared,
+    PreparedState, Sought, TransactAction,
+};
+use evenkeel_wire::{DecodeError, Frame, decode, encode};
+use std::sync::Arc;
+
+/// Has a partition prepare its part, or write it if there is no other one.
+pub(super) struct PreparePart<'a> {
+    pub(super) attempt: &'a Attempt<'a>,
+    /// The places of its actions.
+    pub(super) places: &'a [usize],
+}
+
+/// What it has answered.
+pub(super) struct Answer {
+    pub(super) state: PreparedState,
+    /// The greatest time in its log, in nanoseconds since the Unix epoch.
+    pub(super) latest: u64,
+    /// One for each action, or none.
+    pub(super) reasons: Vec<TransactReason>,
+}
+
+impl Transact {
+    pub(super) fn to_message(&self) -> TransactAction<'_> {
+        let (kind, item, program) = match &self.kind {
+            TransactKind::Check => (ActionKind::Check, None, None),
+            TransactKind::Put(item) => (ActionKind::Put, Some(item.as_slice()), None),
+            TransactKind::Delete => (ActionKind::Delete, None, None),
+            TransactKind::Update { program, key_item } => {
+                (ActionKind::Update, Some(key_item.as_slice()), Some(program.as_slice()))
+            }
+        };
+        TransactAction {
+            kind,
+            return_old_on_failure: self.return_old_on_failure,
+            key: &self.key,
+            item,
+            program,
+            condition: self.condition.as_deref(),
+        }
+    }
+}
+
+impl PreparePart<'_> {
+    fn actions(&self) -> impl Iterator<Item = &Transact> {
+        self.places.iter().map(|place| &self.attempt.actions[*place])
+    }
+}
+
+impl Request for PreparePart<'_> {
+    type Route = Owner;
+    type Answer = Answer;
+    // What is prepared under a number is not prepared twice, and what is written at once has a name.
+    const EFFECT: Effect = Effect::RepeatableWrite;
+    const LANE: LaneChoice = LaneChoice::BySize;
+
+    fn seeks(&self) -> Seeks<'_> {
+        self.attempt.actions[self.places[0]].part().seeks()
+    }
+
+    fn route(&self, route: &Route) -> Owner {
+        route.into()
+    }
+
+    fn encode(&self, route: &Owner, request_id: u64, timeout_us: u64) -> Bytes {
+        let Owner { partition, generation } = *route;
+        let prepare = Prepare {
+            partition,
+            generation,
+            transaction: self.attempt.number,
+            time: self.attempt.time,
+            is_alone: self.attempt.groups.len() == 1,
+            request: self.attempt.request,
+            has_first: self.places[0] == 0,
+            actions: self.actions().map(Transact::to_message).collect(),
+        };
+        encode(&prepare, request_id, timeout_us)
+    }
+
+    fn read(&self, _: &Owner, frame: &Frame) -> Result<Answer, DecodeError> {
+        let prepared = decode::<Prepared>(frame)?;
+        let reasons = prepared.reasons.iter().map(|reason| TransactReason {
+            code: (&reason.code).into(),
+            message: reason.message.as_str().to_owned(),
+            old: stored(frame, reason.old.as_deref()),
+            bytes: u32::from(reason.bytes).into(),
+        });
+        Ok(Answer {
+            state: (&prepared.state).into(),
+            latest: prepared.latest.into(),
+            reasons: reasons.collect(),
+        })
+    }
+}
+
+/// Has a partition carry out the decision.
+pub(super) struct FinishPart<'a> {
+    /// One of its actions.
+    pub(super) action: &'a Transact,
+    pub(super) number: u128,
+    pub(super) commits: bool,
+    pub(super) decided: u64,
+}
+
+impl Request for FinishPart<'_> {
+    type Route = Owner;
+    type Answer = ();
+    const EFFECT: Effect = Effect::RepeatableWrite;
+    const LANE: LaneChoice = LaneChoice::BySize;
+
+    fn seeks(&self) -> Seeks<'_> {
+        self.action.part().seeks()
+    }
+
+    fn route(&self, route: &Route) -> Owner {
+        route.into()
+    }
+
+    fn encode(&self, route: &Owner, request_id: u64, timeout_us: u64) -> Bytes {
+        let Owner { partition, generation } = *route;
+        let FinishPart { action, number: transaction, commits, decided } = *self;
+        let finish = Finish { partition, generation, transaction, commits, decided, key: &action.key };
+        encode(&finish, request_id, timeout_us)
+    }
+
+    fn read(&self, _: &Owner, frame: &Frame) -> Result<(), DecodeError> {
+        decode::<Done>(frame).map(drop)
+    }
+}
+
+/// Reads items of one partition together.
+pub(super) struct ReadPart<'a> {
+    pub(super) keys: &'a [(Arc<TableRow>, Vec<u8>)],
+    /// The places of its keys.
+    pub(super) places: &'a [usize],
+}
+
+/// What it has found.
+pub(super) struct FoundPart {
+    /// Whether these are the items as of one moment.
+    pub(super) is_steady: bool,
+    /// For each key the version and the item, if there is one.
+    pub(super) items: Vec<(u64, Option<StoredItem>)>,
+}
+
+impl Request for ReadPart<'_> {
+    type Route = Owner;
+    type Answer = FoundPart;
+    const EFFECT: Effect = Effect::Read;
+    const LANE: LaneChoice = LaneChoice::BySize;
+
+    fn seeks(&self) -> Seeks<'_> {
+        let (table, key) = &self.keys[self.places[0]];
+        Seeks { table, sought: Sought::Owner, key }
+    }
+
+    fn route(&self, route: &Route) -> Owner {
+        route.into()
+    }
+
+    fn encode(&self, route: &Owner, request_id: u64, timeout_us: u64) -> Bytes {
+        let Owner { partition, generation } = *route;
+        let keys = self.places.iter().map(|place| self.keys[*place].1.clone()).collect();
+        encode(&GetTogether { partition, generation, keys }, request_id, timeout_us)
+    }
+
+    fn read(&self, _: &Owner, frame: &Frame) -> Result<FoundPart, DecodeError> {
+        let found = decode::<FoundTogether>(frame)?;
+        let read =
+            |item: &ArchivedVersioned<'_>| (u64::from(item.version), stored(frame, item.item.as_deref()));
+        let items = found.items.iter().map(read);
+        Ok(FoundPart { is_steady: found.is_steady, items: items.collect() })
+    }
+}

@@ -1,0 +1,247 @@
+//! The way to the catalogue. Nodes say who holds partition 0 when they greet, and its members when they send a request on, so
+//! nothing else has to be known for it.
+
+use crate::api::page::Part;
+use crate::client::Inner;
+use crate::error::Error;
+use crate::limits::{CATALOGUE_PAUSE_FIRST, RANGE_BYTES_MAX};
+use crate::routing::attempt::Aim;
+use crate::transport::connection::LaneChoice;
+use arc_swap::ArcSwapOption;
+use evenkeel_caller::{Outcome, Replicas, Route, Target};
+use evenkeel_expression::{Comparator, Condition, Operand, Path, Test};
+use evenkeel_model::catalogue::{self, RowError, TableRow, TableStatus};
+use evenkeel_model::key::successor;
+use evenkeel_model::{
+    AttributeValue, Attributes, Ballot, Generation, ItemView, Number, PartitionId, Slot, TableId,
+};
+use evenkeel_wire::message::{Page, Range};
+use evenkeel_wire::{Frame, Message, RefusalCode, decode, encode};
+use std::sync::{Arc, LazyLock};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// The generation of partition 0, which never changes.
+pub(crate) const CATALOGUE_GENERATION: Generation = Generation(1);
+
+/// The catalogue as a table, so that its rows are read like items of any table.
+pub(crate) fn catalogue_table() -> &'static TableRow {
+    static TABLE: LazyLock<TableRow> = LazyLock::new(|| TableRow {
+        id: TableId::CATALOGUE,
+        name: String::new(),
+        schema: catalogue::schema(),
+        status: TableStatus::Active,
+        version: 1,
+        created_ms: 0,
+        throughput: None,
+        on_demand_since_ms: None,
+        tags: Default::default(),
+        settings: Default::default(),
+        is_split: false,
+        duties: Default::default(),
+        deletion_protection: true,
+    });
+    &TABLE
+}
+
+/// The condition that a row of a partition belongs to this table.
+pub(crate) fn of_table(id: TableId) -> Vec<u8> {
+    let (table, id) = (Path::attribute("table"), AttributeValue::N(Number::from(id.0)));
+    let mut condition = Condition::default();
+    condition.test(Test::Compare(Comparator::Equal, Operand::Path(table), Operand::Value(id)));
+    condition.encode()
+}
+
+/// What is known of the leader of the catalogue.
+pub(crate) struct Leader {
+    /// How far it has applied the catalogue.
+    pub(crate) applied: Slot,
+    /// The highest protocol version that it and this client speak, if the connection to it is still there.
+    pub(crate) version: Option<u16>,
+}
+
+/// Who holds the catalogue, as far as the client knows.
+#[derive(Default)]
+pub(crate) struct Holders {
+    route: ArcSwapOption<Route>,
+    /// Held by whoever looks for the cluster, so that all who have lost it look once.
+    looking: Mutex<()>,
+}
+
+impl Holders {
+    /// The way to them, if the cluster was ever found.
+    pub(crate) fn route(&self) -> Option<Arc<Route>> {
+        self.route.load_full()
+    }
+
+    fn keep(&self, replicas: Replicas) -> Arc<Route> {
+        let route = Arc::new(Route {
+            table: TableId::CATALOGUE,
+            partition: PartitionId::CATALOGUE,
+            generation: CATALOGUE_GENERATION,
+            version: 0,
+            ballot: Ballot::default(),
+            lower: Vec::new(),
+            upper: None,
+            replicas,
+        });
+        self.route.store(Some(route.clone()));
+        route
+    }
+
+    /// Takes note of who leads, after a request that was sent by this route and aimed like this.
+    pub(crate) fn lead(&self, route: &Route, leader: &Target, aim: &Aim) {
+        route.replicas.prefer(leader);
+        if route.replicas.first().place != leader.place {
+            // The members have changed since somebody named them.
+            let others = aim.members.iter().filter(|member| member.place != leader.place);
+            self.keep(Replicas::new([leader].into_iter().chain(others).cloned().collect()));
+        }
+    }
+}
+
+impl Inner {
+    /// The way to the catalogue. If it is `lost`, because nobody answers there, the cluster is looked for, unless
+    /// somebody else has found it since.
+    pub(crate) async fn catalogue(&self, lost: Option<&Arc<Route>>) -> Result<Arc<Route>, Error> {
+        let known = || self.holders.route().filter(|known| lost.is_none_or(|lost| !Arc::ptr_eq(known, lost)));
+        if let Some(known) = known() {
+            return Ok(known);
+        }
+        let _looking = self.holders.looking.lock().await;
+        match known() {
+            Some(known) => Ok(known),
+            None => Ok(self.holders.keep(self.locate(&self.links.dialer().nodes()).await?)),
+        }
+    }
+
+    /// One request to the leader of the catalogue; repeated while nobody leads.
+    pub(crate) async fn ask_catalogue<M: Message>(
+        &self,
+        lane: LaneChoice,
+        message: &M,
+        deadline: Instant,
+    ) -> Result<Frame, Error> {
+        let late = || Error::Expired { message: "the catalogue request timed out".to_owned() };
+        let mut route = self.catalogue(None).await?;
+        let (mut aim, mut failures, mut was_lost) = (Aim::default(), 0, false);
+        loop {
+            let link = self.links.link(self.aimed(&aim, &route.replicas));
+            let encode = |id, timeout_us| encode(message, id, timeout_us);
+            let failure = match self.ask(&link, &mut aim, lane, encode, deadline).await {
+                Ok(frame) => {
+                    self.holders.lead(&route, link.target(), &aim);
+                    return Ok(frame);
+                }
+                Err(failure) => failure,
+            };
+            match failure.outcome {
+                Outcome::Redirect { known: true } => {}
+                Outcome::Redirect { known: false } => sleep(CATALOGUE_PAUSE_FIRST).await,
+                Outcome::ConnectionLost { .. } | Outcome::Refusal(RefusalCode::WrongPartition) => {
+                    failures += 1;
+                    if failures < route.replicas.targets().len() {
+                        continue;
+                    }
+                    if was_lost {
+                        let message = format!("the catalogue cannot be reached: {}", failure.message);
+                        return Err(Error::Unavailable { message });
+                    }
+                    let found = timeout_at(deadline, self.catalogue(Some(&route))).await;
+                    route = found.map_err(|_| late())??;
+                    (aim, failures, was_lost) = (Aim::default(), 0, true);
+                }
+                Outcome::Timeout { .. } => return Err(late()),
+                Outcome::Refusal(_) | Outcome::UnknownRefusal => {
+                    return Err(Error::refused(failure.code(), failure.message));
+                }
+            }
+        }
+    }
+
+    /// Reads the rows whose keys begin like this, page by page; `take` gets the key and the stored item of each. Yields the
+    /// least slot as of which a page was read.
+    ///
+    /// # Errors
+    /// Those of [`ask_catalogue`](Inner::ask_catalogue).
+    pub(crate) async fn read_pages(
+        &self,
+        prefix: Vec<u8>,
+        filter: Option<&[u8]>,
+        deadline: Instant,
+        mut take: impl FnMut(&[u8], &[u8]),
+    ) -> Result<Slot, Error> {
+        self.counters.catalogue_reads.add(1);
+        let (upper, mut lower) = (successor(&prefix), prefix);
+        let mut applied = Slot(u64::MAX);
+        loop {
+            let range = Range {
+                partition: PartitionId::CATALOGUE,
+                generation: CATALOGUE_GENERATION,
+                consistent: true,
+                reverse: false,
+                items_max: u32::MAX,
+                bytes_max: RANGE_BYTES_MAX,
+                lower: &lower,
+                upper: upper.as_deref(),
+                filter,
+            };
+            let frame = self.ask_catalogue(LaneChoice::Bulk, &range, deadline).await?;
+            applied = applied.min((&decode::<Page>(&frame).map_err(Error::internal)?.applied).into());
+            let (part, more) = Part::read(&frame).map_err(Error::internal)?;
+            part.rows().for_each(|(key, item)| take(key, item));
+            match part.last() {
+                Some(key) if more => lower = [key, &[0]].concat(),
+                None if more => {
+                    return Err(Error::internal("a page of the catalogue is empty but not the last"));
+                }
+                _ => return Ok(applied),
+            }
+        }
+    }
+
+    /// As [`read_pages`](Inner::read_pages), for rows of one kind; yields the least slot with them. Rows that cannot be read
+    /// are left out.
+    pub(crate) async fn read_rows<T>(
+        &self,
+        prefix: Vec<u8>,
+        filter: Option<&[u8]>,
+        deadline: Instant,
+        convert: fn(&Attributes) -> Result<T, RowError>,
+    ) -> Result<(Vec<T>, Slot), Error> {
+        let mut rows = Vec::new();
+        let read = |_: &[u8], item: &[u8]| {
+            let view = ItemView::parse(item).map_err(|error| error.to_string());
+            let row = view.and_then(|view| convert(&view.to_attributes()).map_err(|error| error.to_string()));
+            match row {
+                Ok(row) => rows.push(row),
+                Err(reason) => tracing::warn!(reason, "a row of the catalogue cannot be read"),
+            }
+        };
+        let applied = self.read_pages(prefix, filter, deadline, read).await?;
+        Ok((rows, applied))
+    }
+
+    /// Finds out who leads the catalogue, by a read that only the leader answers.
+    ///
+    /// # Errors
+    /// Those of [`ask_catalogue`](Inner::ask_catalogue).
+    pub(crate) async fn find_leader(&self, deadline: Instant) -> Result<Leader, Error> {
+        let row = Range {
+            partition: PartitionId::CATALOGUE,
+            generation: CATALOGUE_GENERATION,
+            consistent: true,
+            reverse: false,
+            items_max: 1,
+            bytes_max: 1,
+            lower: &[],
+            upper: None,
+            filter: None,
+        };
+        let frame = self.ask_catalogue(LaneChoice::Bulk, &row, deadline).await?;
+        let applied = (&decode::<Page>(&frame).map_err(Error::internal)?.applied).into();
+        let route = self.catalogue(None).await?;
+        let connection = self.links.link(route.replicas.first()).up();
+        Ok(Leader { applied, version: connection.map(|connection| connection.greeting().version) })
+    }
+}

@@ -1,0 +1,131 @@
+//! Questions for every partition of a table.
+//!
+//! Nobody has to list the partitions, which only the catalogue could. Each answer says which keys its partition owns, and what
+//! is left on either side of them is asked for in its middle. Keys begin with a hash, so a thousand partitions are found in
+//! some ten rounds, with one question for each.
+
+use crate::api::attributes::Bounds;
+use crate::error::Error;
+use crate::limits::PARTITIONS_ASKED_MAX;
+use std::collections::BTreeMap;
+use tokio::task::JoinSet;
+
+/// Asks each partition of a table once, a limited number at the same time. `ask` asks the one that owns a key, and yields all
+/// keys that it owns with its answer. The answers come in the order of keys.
+///
+/// # Errors
+/// The first one that comes; what is under way is then dropped.
+pub(crate) async fn ask_each<T, F>(ask: impl Fn(Vec<u8>) -> F) -> Result<Vec<T>, Error>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<(Bounds, T), Error>> + Send + 'static,
+{
+    let mut left: Vec<Bounds> = vec![(Vec::new(), None)];
+    let (mut under_way, mut answers) = (JoinSet::new(), BTreeMap::new());
+    loop {
+        while under_way.len() < PARTITIONS_ASKED_MAX
+            && let Some((lower, upper)) = left.pop()
+        {
+            let asking = ask(middle(&lower, upper.as_deref()));
+            under_way.spawn(async move { ((lower, upper), asking.await) });
+        }
+        let Some(ended) = under_way.join_next().await else { return Ok(answers.into_values().collect()) };
+        let ((lower, upper), answer) = ended.map_err(Error::internal)?;
+        let ((first, behind), answer) = answer?;
+        if lower < first {
+            left.push((lower, Some(first.clone())));
+        }
+        if let Some(behind) = behind
+            && upper.as_ref().is_none_or(|upper| behind < *upper)
+        {
+            left.push((behind, upper));
+        }
+        answers.insert(first, answer);
+    }
+}
+
+/// A key about halfway between two; the lower one if they are too close to each other.
+fn middle(lower: &[u8], upper: Option<&[u8]>) -> Vec<u8> {
+    let common =
+        upper.map_or(0, |upper| lower.iter().zip(upper).take_while(|(one, other)| one == other).count());
+    // The eight bytes behind what both have in common.
+    let number = |key: &[u8]| {
+        let mut bytes = [0; 8];
+        bytes.iter_mut().zip(&key[common..]).for_each(|(to, from)| *to = *from);
+        u64::from_be_bytes(bytes)
+    };
+    let (first, last) = (number(lower), upper.map_or(u64::MAX, number));
+    match first + (last - first) / 2 {
+        half if half > first => [&lower[..common], &half.to_be_bytes()].concat(),
+        _ => lower.to_vec(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::key::even_bounds;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+    use tokio::sync::Semaphore;
+    use tokio::task::yield_now;
+    use tokio::time::timeout;
+
+    /// Each round finds twice as many as the one before. In the last one are those with even places, more than may be asked
+    /// at the same time.
+    const PARTITIONS: usize = 4 * PARTITIONS_ASKED_MAX - 1;
+
+    #[tokio::test]
+    async fn each_partition_is_asked_once_and_no_more_than_allowed_at_the_same_time() {
+        let bounds = even_bounds(PARTITIONS);
+        let (waiting, gate) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
+        let ask = |key: Vec<u8>| {
+            let place = bounds.partition_point(|lower| *lower <= key) - 1;
+            let owned = (bounds[place].clone(), bounds.get(place + 1).cloned());
+            let (waiting, gate) = (waiting.clone(), gate.clone());
+            async move {
+                if place.is_multiple_of(2) {
+                    waiting.fetch_add(1, Ordering::Relaxed);
+                    // It is closed when all may go on.
+                    drop(gate.acquire().await);
+                }
+                Ok((owned, place))
+            }
+        };
+        let look = async {
+            let all_wait = async {
+                while waiting.load(Ordering::Relaxed) < PARTITIONS_ASKED_MAX {
+                    yield_now().await;
+                }
+            };
+            timeout(Duration::from_secs(30), all_wait).await.expect("they are asked side by side");
+            for _ in 0..1000 {
+                yield_now().await;
+            }
+            assert_eq!(waiting.load(Ordering::Relaxed), PARTITIONS_ASKED_MAX);
+            gate.close();
+        };
+        let (places, ()) = tokio::join!(ask_each(ask), look);
+        assert!(places.unwrap().into_iter().eq(0..PARTITIONS), "in the order of keys");
+    }
+
+    #[test]
+    fn the_middle_of_a_range_lies_in_it() {
+        type Case = (&'static [u8], Option<&'static [u8]>, &'static [u8]);
+        let cases: [Case; 7] = [
+            (b"", None, b"\x7f\xff\xff\xff\xff\xff\xff\xff"),
+            (b"a", Some(b"c"), b"b\0\0\0\0\0\0\0"),
+            (b"key a", Some(b"key c"), b"key b\0\0\0\0\0\0\0"),
+            (b"\xff\xff\xff\xff\xff\xff\xff\xff\xff", None, b"\xff\xff\xff\xff\xff\xff\xff\xff\xff"),
+            (b"key", Some(b"key\0"), b"key"),
+            (b"key", Some(b"key\0\0\0\0\0\0\0\x01"), b"key"),
+            (b"key", Some(b"key\0\0\0\0\0\0\0\x02"), b"key\0\0\0\0\0\0\0\x01"),
+        ];
+        for (lower, upper, expected) in cases {
+            let found = middle(lower, upper);
+            assert_eq!(found, expected, "{lower:?} to {upper:?}");
+            assert!(lower <= &*found && upper.is_none_or(|upper| &*found < upper));
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! What all partitions of a table have said to a question, for others who ask the same.
+//!
+//! Such a question costs a message for each partition, though its answer may be small. Programs ask it again and again, and
+//! many at once when they start. So a client has one question about a table under way at a time: whoever comes meanwhile
+//! waits for the next one, whose answer is for all of them.
+
+use crate::error::Error;
+use crate::limits::TABLES_HEARD_MAX;
+use crate::transport::pending::lock;
+use evenkeel_model::TableId;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use tokio::sync;
+use tokio::time::{Instant, timeout_at};
+
+/// What the partitions of a table have said last, and when the first of them was asked. Whoever asks them holds the lock.
+type Last<T> = sync::Mutex<Option<(Instant, Arc<[T]>)>>;
+
+/// The answers to one question, by table.
+pub(crate) struct Heard<T>(Mutex<HashMap<TableId, Arc<Last<T>>>>);
+
+impl<T> Default for Heard<T> {
+    fn default() -> Heard<T> {
+        Heard(Mutex::default())
+    }
+}
+
+impl<T> Heard<T> {
+    /// What all partitions of a table say. `ask` asks them, unless somebody has begun to do so since this was called, or what
+    /// they have said at an earlier moment `suffices`.
+    ///
+    /// # Errors
+    /// Those of `ask`; [`Error::Expired`] if others ask until the deadline.
+    pub(crate) async fn get(
+        &self,
+        table: TableId,
+        deadline: Instant,
+        suffices: impl Fn(Instant, &[T]) -> bool,
+        ask: impl Future<Output = Result<Vec<T>, Error>>,
+    ) -> Result<Arc<[T]>, Error> {
+        let (came, of_table) = (Instant::now(), self.of(table));
+        let late = |_| Error::Expired {
+            message: "waiting for a concurrent poll of the table's partitions".to_owned(),
+        };
+        let mut last = timeout_at(deadline, of_table.lock()).await.map_err(late)?;
+        if let Some((asked, said)) = &*last
+            && (*asked > came || suffices(*asked, said))
+        {
+            return Ok(said.clone());
+        }
+        let asked = Instant::now();
+        let said: Arc<[T]> = ask.await?.into();
+        *last = Some((asked, said.clone()));
+        Ok(said)
+    }
+
+    fn of(&self, table: TableId) -> Arc<Last<T>> {
+        let mut tables = lock(&self.0);
+        if tables.len() >= TABLES_HEARD_MAX && !tables.contains_key(&table) {
+            tables.clear();
+        }
+        tables.entry(table).or_default().clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+    use tokio::task::yield_now;
+
+    const TABLE: TableId = TableId(5);
+
+    /// What partitions say that are asked for the first time, the second time, and so on.
+    #[derive(Default)]
+    struct Partitions {
+        heard: Heard<usize>,
+        asked: AtomicUsize,
+    }
+
+    impl Partitions {
+        async fn say(&self, table: TableId, suffices: bool) -> usize {
+            let ask = async {
+                yield_now().await;
+                Ok(vec![self.asked.fetch_add(1, Ordering::Relaxed) + 1])
+            };
+            let deadline = Instant::now() + Duration::from_secs(30);
+            self.heard.get(table, deadline, |_, _| suffices, ask).await.unwrap()[0]
+        }
+    }
+
+    #[tokio::test]
+    async fn those_who_wait_get_the_next_answer_together() {
+        let partitions = Partitions::default();
+        let say = || partitions.say(TABLE, false);
+        assert_eq!(tokio::join!(say(), say(), say(), say()), (1, 2, 2, 2));
+        assert_eq!(say().await, 3, "it may be another one by now");
+    }
+
+    #[tokio::test]
+    async fn an_earlier_answer_is_for_whom_it_suffices_and_is_kept_of_so_many_tables() {
+        let partitions = Partitions::default();
+        assert_eq!((partitions.say(TABLE, true).await, partitions.say(TABLE, true).await), (1, 1));
+        for table in 1..TABLES_HEARD_MAX {
+            partitions.say(TableId(1000 + table as u64), true).await;
+        }
+        assert_eq!(partitions.say(TABLE, true).await, 1);
+        partitions.say(TableId(1000), true).await;
+        assert_eq!(partitions.say(TABLE, true).await, TABLES_HEARD_MAX + 2);
+    }
+
+    #[tokio::test]
+    async fn nobody_waits_for_others_beyond_the_deadline() {
+        let (heard, soon) = (Heard::<usize>::default(), Instant::now() + Duration::from_millis(1));
+        let of_table = heard.of(TABLE);
+        let _asking = of_table.lock().await;
+        let late = heard.get(TABLE, soon, |_, _| true, async { Ok(Vec::new()) }).await;
+        assert!(matches!(late, Err(Error::Expired { .. })), "{late:?}");
+    }
+}

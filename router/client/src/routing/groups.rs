@@ -1,0 +1,68 @@
+//! Items by the partitions that own them, for requests that are about several at once.
+
+use crate::client::Inner;
+use crate::error::Error;
+use crate::routing::call::{Manner, Seeks, check_payload};
+use crate::transport::race::all;
+use evenkeel_model::PartitionId;
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::limits::TRANSACTION_ALONE_BYTES_MAX;
+use evenkeel_wire::message::Sought;
+
+/// What a request says of one item.
+#[derive(Clone, Copy)]
+pub(crate) struct Part<'a> {
+    pub(crate) table: &'a TableRow,
+    pub(crate) key: &'a [u8],
+    /// How much there is to send.
+    pub(crate) bytes: usize,
+}
+
+/// Parts for one partition, by their places in the request.
+struct Group {
+    partition: PartitionId,
+    bytes: usize,
+    places: Vec<usize>,
+}
+
+impl Group {
+    fn has_room(&self, part: &Part<'_>, items_max: usize) -> bool {
+        self.places.len() < items_max && self.bytes + part.bytes <= TRANSACTION_ALONE_BYTES_MAX
+    }
+}
+
+impl<'a> Part<'a> {
+    pub(crate) fn seeks(&self) -> Seeks<'a> {
+        Seeks { table: self.table, sought: Sought::Owner, key: self.key }
+    }
+}
+
+impl Inner {
+    /// The places of a request's parts in groups, each of one partition and with so many items at most. They stay in order.
+    /// If the last groups `were_wrong`, this waits until a server has said where each item is.
+    pub(crate) async fn grouped(
+        &self,
+        parts: &[Part<'_>],
+        items_max: usize,
+        manner: Manner<'_>,
+        were_wrong: bool,
+    ) -> Result<Vec<Vec<usize>>, Error> {
+        parts.iter().try_for_each(|part| check_payload(part.bytes))?;
+        let finding: Vec<_> =
+            parts.iter().map(|part| self.partition_of(part.seeks(), manner, were_wrong)).collect();
+        let found = all(finding).await;
+        let mut groups: Vec<Group> = Vec::new();
+        for ((place, part), route) in parts.iter().enumerate().zip(found) {
+            let partition = route?.partition;
+            let has_room = |group: &Group| group.partition == partition && group.has_room(part, items_max);
+            match groups.iter().position(has_room) {
+                Some(at) => {
+                    groups[at].places.push(place);
+                    groups[at].bytes += part.bytes;
+                }
+                None => groups.push(Group { partition, bytes: part.bytes, places: vec![place] }),
+            }
+        }
+        Ok(groups.into_iter().map(|group| group.places).collect())
+    }
+}

@@ -1,0 +1,87 @@
+//! Look-ups in clusters whose programs are of the version before metadata servers. The catalogue itself is read, and only by
+//! requests that do not know the way: it could not bear more. Programs that follow the users of such a cluster read all of
+//! them when something in the catalogue has changed.
+
+use crate::client::Inner;
+use crate::error::Error;
+use crate::limits::{CATALOGUE_READ_TIMEOUT, WATCH_TIMEOUT};
+use crate::routing::catalogue::{CATALOGUE_GENERATION, of_table};
+use crate::transport::connection::LaneChoice;
+use crate::transport::pending::lock;
+use evenkeel_caller::Answered;
+use evenkeel_metadata::Map;
+use evenkeel_model::catalogue::{TableRow, nodes_prefix, partitions_prefix, table_key, users_prefix};
+use evenkeel_model::key::successor;
+use evenkeel_model::{ItemView, PartitionId, Slot};
+use evenkeel_wire::message::{
+    Changed, KeptRow, LookUp, LookUps, LookedUp, MapsCompared, Sought, ToldRange, Watch,
+};
+use evenkeel_wire::{decode, encode, frame};
+use tokio::time::Instant;
+
+impl Inner {
+    /// Reads what a metadata server would know of this table, and answers as it would.
+    pub(crate) async fn look_up_formerly(
+        &self,
+        table: &str,
+        sought: Sought,
+        key: &[u8],
+        deadline: Instant,
+    ) -> Result<Answered, Error> {
+        let (mut map, mut found) = (Map::new(), None);
+        let put = |map: &mut Map, key: &[u8], row: &[u8]| {
+            if let Err(error) = map.put(key, row) {
+                tracing::warn!(%error, "a row of the catalogue cannot be read");
+            }
+        };
+        let of_name = table_key(table);
+        let read = |key: &[u8], row: &[u8]| {
+            if key == of_name {
+                let view = ItemView::parse(row).ok();
+                found = view.and_then(|view| TableRow::from_attributes(&view.to_attributes()).ok());
+            }
+            put(&mut map, key, row);
+        };
+        self.read_pages(of_name.clone(), None, deadline, read).await?;
+        if let Some(TableRow { id, .. }) = found {
+            self.read_pages(nodes_prefix(), None, deadline, |key, row| put(&mut map, key, row)).await?;
+            let filter = of_table(id);
+            let read = |key: &[u8], row: &[u8]| put(&mut map, key, row);
+            self.read_pages(partitions_prefix(), Some(&filter), deadline, read).await?;
+        }
+        let asked = LookUps { is_sure: true, asked: vec![LookUp { table, sought, key }] };
+        let asked = frame::open(encode(&asked, 0, 0)).map_err(Error::internal)?;
+        let answer = map.look_up(decode::<LookUps>(&asked).map_err(Error::internal)?);
+        let answer = frame::open(encode(&answer, 0, 0)).map_err(Error::internal)?;
+        let answer = decode::<LookedUp>(&answer).map_err(Error::internal)?;
+        Ok(lock(&self.lookups.cache).take(&[table], answer).pop().unwrap_or_default())
+    }
+
+    /// What a core that keeps a map would say of the users to somebody who knows them as of this slot. With `waits` the
+    /// answer comes when the catalogue has changed, or after a while.
+    pub(crate) async fn compare_users_formerly(
+        &self,
+        waits: bool,
+        known: Slot,
+    ) -> Result<MapsCompared, Error> {
+        let now = Instant::now();
+        let slot = match waits {
+            true => {
+                let (partition, generation) = (PartitionId::CATALOGUE, CATALOGUE_GENERATION);
+                let watch = Watch { partition, generation, after: known };
+                let frame = self.ask_catalogue(LaneChoice::BySize, &watch, now + WATCH_TIMEOUT).await?;
+                Slot::from(&decode::<Changed>(&frame).map_err(Error::internal)?.applied)
+            }
+            false => self.find_leader(now + CATALOGUE_READ_TIMEOUT).await?.applied,
+        };
+        if slot == known {
+            return Ok(MapsCompared { slot, ..MapsCompared::default() });
+        }
+        let (lower, mut rows) = (users_prefix(), Vec::new());
+        let read = |key: &[u8], row: &[u8]| rows.push(KeptRow { key: key.to_vec(), row: row.to_vec() });
+        let deadline = Instant::now() + CATALOGUE_READ_TIMEOUT;
+        let slot = self.read_pages(lower.clone(), None, deadline, read).await?;
+        let told = ToldRange { upper: successor(&lower), lower, rows, routes: Vec::new() };
+        Ok(MapsCompared { slot, differing: Vec::new(), told: vec![told] })
+    }
+}

@@ -1,0 +1,233 @@
+//! The metadata servers of the cluster, and the one that this client asks.
+//!
+//! Each client has an order of its own for them (rendezvous hashing, Thaler and Ravishankar, 1998) and asks the first one
+//! that works. So clients are spread evenly, and so are those of a server that ends. They come back when it does.
+//!
+//! A look-up that leaves with its request goes to the same core if that is a server, whichever one the client asks otherwise.
+
+use crate::client::Inner;
+use crate::limits::{CONNECT_TIMEOUT, NODES_ASKED_MAX, SERVERS_ASKED_EVERY, SERVERS_PAUSE};
+use crate::routing::attempt::ask_once;
+use crate::routing::lookups::Asking;
+use crate::transport::links::{Link, Links};
+use arc_swap::ArcSwap;
+use evenkeel_caller::Target;
+use evenkeel_model::{Place, ShardId};
+use evenkeel_wire::frame::OWNERS_TOLD_FROM;
+use evenkeel_wire::message::{AskMetadata, MetadataServer, MetadataState};
+use evenkeel_wire::{Kind, decode};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Where requests may look up.
+pub(crate) struct Servers {
+    links: Arc<Links>,
+    /// Makes the order of this client.
+    random: u64,
+    known: ArcSwap<Known>,
+    /// Whether the leader of the catalogue is of a version without metadata servers.
+    are_missing: AtomicBool,
+    wanted: Notify,
+}
+
+/// The servers in this client's order.
+#[derive(Default)]
+struct Known {
+    told: Vec<MetadataServer>,
+    servers: Vec<Server>,
+}
+
+struct Server {
+    /// The core on which it runs; nothing if it is no node.
+    place: Option<Place>,
+    link: Arc<Link>,
+    /// Whether it did not answer, or refused. Others are asked until it can answer again.
+    is_left: AtomicBool,
+}
+
+impl Server {
+    /// Whether this link leads there.
+    fn is_at(&self, link: &Arc<Link>) -> bool {
+        Arc::ptr_eq(&self.link, link) || self.place == Some(link.target().place)
+    }
+
+    fn is_left(&self) -> bool {
+        self.is_left.load(Ordering::Relaxed)
+    }
+}
+
+impl Known {
+    /// The first server of this kind that was not left, or else the first one that was.
+    fn first(&self, wanted: impl Fn(&Server) -> bool) -> Option<&Server> {
+        let mut all = self.servers.iter().filter(|server| wanted(server));
+        all.clone().find(|server| !server.is_left()).or_else(|| all.next())
+    }
+}
+
+impl Servers {
+    pub(crate) fn new(links: Arc<Links>, random: u64) -> Servers {
+        let (known, are_missing, wanted) = (ArcSwap::default(), AtomicBool::new(false), Notify::new());
+        Servers { links, random, known, are_missing, wanted }
+    }
+
+    /// Whether the cluster has none yet, because its programs are of an earlier version.
+    pub(crate) fn are_missing(&self) -> bool {
+        self.are_missing.load(Ordering::Relaxed)
+    }
+
+    /// The way to the server that is to be asked.
+    pub(crate) fn pick(&self, asking: Asking<'_>) -> Option<Arc<Link>> {
+        let known = self.known.load();
+        let own = known.first(|_| true)?;
+        let server = match asking {
+            Asking::Usual | Asking::Surely => own,
+            Asking::Beside(link, _) => {
+                let is_there = known.servers.iter().any(|server| server.is_at(link) && !server.is_left());
+                if is_there && link.is_up() {
+                    return Some(link.clone());
+                }
+                own
+            }
+            Asking::Further(asked) => {
+                let asked = asked.unwrap_or(&own.link);
+                known.first(|server| !server.is_at(asked)).unwrap_or(own)
+            }
+        };
+        Some(server.link.clone())
+    }
+
+    /// The server at the other end of this link does not answer, or refuses. Others are asked from now on.
+    pub(crate) fn leave(&self, link: &Arc<Link>) {
+        let known = self.known.load();
+        let set = |server: &Server, is_left| server.is_left.store(is_left, Ordering::Relaxed);
+        known.servers.iter().filter(|server| server.is_at(link)).for_each(|server| set(server, true));
+        if known.servers.iter().all(Server::is_left) {
+            // None is better than another. They have their turns again, and maybe there are others.
+            known.servers.iter().for_each(|server| set(server, false));
+            self.want();
+        }
+    }
+
+    /// None of the known servers can be asked.
+    pub(crate) fn want(&self) {
+        self.wanted.notify_one();
+    }
+
+    /// Takes note of all servers that there are.
+    fn take(&self, mut told: Vec<MetadataServer>) {
+        told.sort_by_cached_key(|server| rank(self.random, server));
+        let before = self.known.load();
+        if before.told == told {
+            return;
+        }
+        let link = |server: &MetadataServer| match before.told.iter().position(|known| known == server) {
+            Some(at) => before.servers[at].link.clone(),
+            None => self.link(server),
+        };
+        let server = |server: &MetadataServer| Server {
+            place: server.place,
+            link: link(server),
+            is_left: AtomicBool::new(false),
+        };
+        let servers = told.iter().map(server).collect();
+        self.known.store(Arc::new(Known { told, servers }));
+    }
+
+    fn link(&self, server: &MetadataServer) -> Arc<Link> {
+        let address = &server.address;
+        let Some(place) = server.place else { return self.links.apart(address) };
+        let unheard = || Target { place, address: address.as_str().into(), zone: "".into() };
+        self.links.link(&self.links.dialer().target(place).unwrap_or_else(unheard))
+    }
+
+    /// Goes back to the servers that the client has left and that can answer.
+    async fn go_back(&self) {
+        let known = self.known.load_full();
+        for server in &known.servers {
+            if server.is_left() && state_of(&server.link).await.is_some_and(|state| state.is_whole) {
+                server.is_left.store(false, Ordering::Relaxed);
+            }
+        }
+    }
+}
+
+/// Where a server stands in the order of the client that has drawn this number.
+fn rank(random: u64, server: &MetadataServer) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (random, server).hash(&mut hasher);
+    hasher.finish()
+}
+
+/// What a core, or a server of its own, says of metadata servers and of itself.
+async fn state_of(link: &Arc<Link>) -> Option<MetadataState> {
+    let frame = ask_once(link, &AskMetadata {}, Kind::MetadataState).await.ok()?;
+    decode::<MetadataState>(&frame).ok().map(MetadataState::from)
+}
+
+impl Inner {
+    /// Asks a node where metadata servers are: one that holds the catalogue if possible, the leader first. `version` is
+    /// what the leader speaks, if it has said so.
+    pub(crate) async fn find_servers(&self, version: Option<u16>) {
+        let servers = &self.lookups.servers;
+        if let Some(version) = version {
+            servers.are_missing.store(version < OWNERS_TOLD_FROM, Ordering::Relaxed);
+        }
+        if servers.are_missing() {
+            return;
+        }
+        let mut nodes = Vec::new();
+        if let Some(holders) = self.holders.route() {
+            nodes.push(holders.replicas.first().clone());
+            nodes.extend_from_slice(holders.replicas.targets());
+        }
+        nodes.extend(self.links.dialer().nodes().iter().filter_map(|node| Target::of(node, ShardId(0))));
+        for target in nodes.into_iter().take(NODES_ASKED_MAX) {
+            let state = state_of(&self.links.link(&target)).await;
+            if let Some(state) = state.filter(|state| !state.servers.is_empty()) {
+                servers.take(state.servers);
+                break;
+            }
+        }
+        servers.go_back().await;
+    }
+}
+
+/// Asks where metadata servers are at a constant rate, and a little sooner if none answers. Ends with the client.
+pub(crate) async fn run_finder(inner: Arc<Inner>) {
+    loop {
+        sleep(SERVERS_PAUSE).await;
+        // If nobody wants it sooner, its time has come.
+        let _ = timeout(SERVERS_ASKED_EVERY - SERVERS_PAUSE, inner.lookups.servers.wanted.notified()).await;
+        // The programs of a cluster may be replaced, or put back, at any time.
+        let leader = inner.find_leader(Instant::now() + CONNECT_TIMEOUT).await;
+        inner.find_servers(leader.ok().and_then(|leader| leader.version)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many of a thousand clients ask each of these servers first.
+    fn clients(servers: &[MetadataServer]) -> Vec<usize> {
+        let mut clients = vec![0; servers.len()];
+        for random in 0..1000 {
+            let first = (0..servers.len()).min_by_key(|&at| rank(random, &servers[at])).unwrap();
+            clients[first] += 1;
+        }
+        clients
+    }
+
+    #[test]
+    fn servers_share_all_clients_evenly_and_also_those_of_one_that_ends() {
+        let server = |id| MetadataServer { address: format!("db{id}:7101"), place: None };
+        let servers: Vec<MetadataServer> = (0..4).map(server).collect();
+        let (before, after) = (clients(&servers), clients(&servers[..3]));
+        assert!(before.iter().all(|count| (180..320).contains(count)), "{before:?}");
+        let more: Vec<usize> = after.iter().zip(&before).map(|(after, before)| after - before).collect();
+        assert!(more.iter().all(|count| (40..130).contains(count)), "{before:?}, then {after:?}");
+    }
+}

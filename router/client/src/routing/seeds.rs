@@ -1,0 +1,52 @@
+//! Finding the cluster: any node that answers tells where all nodes and the catalogue are.
+
+use crate::client::Inner;
+use crate::error::{Error, SeedFailure};
+use crate::limits::CONNECT_HEAD_START;
+use crate::routing::router_seed;
+use crate::transport::race::first;
+use evenkeel_caller::{Replicas, Target};
+use evenkeel_model::ShardId;
+use evenkeel_wire::message::NodeAddress;
+
+impl Inner {
+    /// Asks the seeds, then the nodes known from before, until one answers; returns where the catalogue is. Nobody waits for
+    /// one that is silent before the next one is asked.
+    pub(crate) async fn locate(&self, known: &[NodeAddress]) -> Result<Replicas, Error> {
+        let known = known.iter().filter_map(|node| Target::of(node, ShardId(0)));
+        let known = known.map(|target| target.address.to_string());
+        let seeds = self.config.seeds.iter().cloned().chain(known);
+        let asked = seeds.map(|seed| self.ask_seed(seed)).collect();
+        let found = first(asked, CONNECT_HEAD_START).await;
+        found.map_err(|failures| Error::Seeds { seeds: failures.into_iter().flatten().collect() })
+    }
+
+    /// Asks the nodes for which a seed stands.
+    async fn ask_seed(&self, seed: String) -> Result<Replicas, Vec<SeedFailure>> {
+        let nodes = router_seed::nodes(&seed).await.map_err(|failure| vec![failure])?;
+        let asked = nodes.into_iter().map(|address| self.ask_node(address)).collect();
+        first(asked, CONNECT_HEAD_START).await
+    }
+
+    async fn ask_node(&self, address: String) -> Result<Replicas, SeedFailure> {
+        match self.greeted(&address).await {
+            Ok(catalogue) => Ok(catalogue),
+            Err(reason) => Err(SeedFailure { address, reason }),
+        }
+    }
+
+    /// Where the catalogue is, as the node at this address says when it greets.
+    async fn greeted(&self, address: &str) -> Result<Replicas, String> {
+        let connection = self.links.dialer().dial(address).await.map_err(|failure| failure.to_string())?;
+        let greeting = connection.greeting().clone();
+        let places = greeting.catalogue.iter();
+        let holders: Vec<Target> = places.filter_map(|&place| Target::find(&greeting.nodes, place)).collect();
+        if holders.is_empty() {
+            return Err("it knows no catalogue node".to_owned());
+        }
+        if let Some(own) = Target::find(&greeting.nodes, greeting.place) {
+            self.links.adopt(&own, connection);
+        }
+        Ok(Replicas::new(holders))
+    }
+}

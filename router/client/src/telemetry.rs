@@ -1,0 +1,6 @@
+//! What a client records about its requests: latency, availability and traces.
+
+pub(crate) mod availability;
+pub(crate) mod latency;
+pub(crate) mod statistics;
+pub(crate) mod trace;

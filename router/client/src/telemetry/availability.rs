@@ -1,0 +1,231 @@
+//! What became of an application's operations, for the cluster to keep. Only a client whose configuration names its
+//! application counts them.
+//!
+//! An operation includes its retries, so whatever failed is lost to the application, too.
+
+use crate::admin::availability::{AGAIN_AFTER, LOOK_EVERY, now_s};
+use crate::client::{Client, Inner};
+use crate::config::ClientConfig;
+use crate::error::{Blame, Error};
+use crate::routing::call::random;
+use crate::transport::pending::lock;
+use arc_swap::ArcSwap;
+use evenkeel_availability::{Tally, Teller, TellerKind, Windows, is_own};
+use evenkeel_model::TableId;
+use evenkeel_model::catalogue::TableRow;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Tables that are counted by name.
+const TABLES_MAX: usize = 1000;
+/// How long a client that ends may take to tell what is left.
+const LAST_WORD: Duration = Duration::from_secs(1);
+
+type Tables = HashMap<TableId, Arc<TableFelt>>;
+
+/// What became of a client's operations, as far as the cluster was not told.
+pub(crate) struct Felt {
+    teller: Teller,
+    tables: ArcSwap<Tables>,
+    /// All tables beyond the limit.
+    others: TableFelt,
+    windows: Mutex<Windows>,
+}
+
+/// Numbers of one table: those done, failed and throttled, of reads and of writes.
+#[derive(Default)]
+struct TableFelt {
+    name: Option<String>,
+    counts: [[AtomicU64; 3]; 2],
+}
+
+impl TableFelt {
+    /// Takes the numbers, if there are any.
+    fn take(&self) -> Option<[Tally; 2]> {
+        let became = self.counts.each_ref().map(|way| {
+            let [done, failed, throttled] = way.each_ref().map(|count| count.swap(0, Ordering::Relaxed));
+            Tally { done, failed, lost: failed, throttled, repeated: 0 }
+        });
+        became.iter().any(|tally| !tally.is_empty()).then_some(became)
+    }
+}
+
+impl Felt {
+    /// Nothing yet; nothing at all if the configuration names no application.
+    pub(crate) fn new(config: &ClientConfig) -> Option<Felt> {
+        let teller = Teller {
+            kind: TellerKind::Client,
+            // Several clients of an application may begin in the same second.
+            name: format!("{} {:08x}", config.tells_as.as_ref()?, random() as u32),
+            zone: config.zone.clone(),
+            started_s: now_s(),
+        };
+        let (tables, others, windows) = Default::default();
+        Some(Felt { teller, tables, others, windows })
+    }
+
+    /// Counts an operation that has ended, maybe with an error.
+    fn count(&self, table: &TableRow, way: usize, error: Option<&Error>) {
+        let outcome = match error {
+            None => 0,
+            Some(Error::Throttled { .. }) => 2,
+            Some(error) if error.blame() == Blame::Application => return,
+            Some(_) => 1,
+        };
+        let add = |of: &TableFelt| of.counts[way][outcome].fetch_add(1, Ordering::Relaxed);
+        let tables = self.tables.load();
+        match tables.get(&table.id) {
+            Some(known) => add(known),
+            None if tables.len() >= TABLES_MAX => add(&self.others),
+            None => add(&self.begin(table)),
+        };
+    }
+
+    fn begin(&self, table: &TableRow) -> Arc<TableFelt> {
+        // What is read of an index counts for its table.
+        let name = table.name.split(':').next().map(str::to_owned);
+        let fresh = Arc::new(TableFelt { name, ..TableFelt::default() });
+        let mut begun = fresh.clone();
+        self.tables.rcu(|tables| {
+            let mut tables = Tables::clone(tables);
+            // Another operation may have begun it in the meantime.
+            begun = tables.entry(table.id).or_insert_with(|| fresh.clone()).clone();
+            tables
+        });
+        begun
+    }
+
+    /// Moves what was counted to the window of this moment, in seconds since 1970.
+    fn gather(&self, now_s: u64) {
+        let tables = self.tables.load();
+        // Its own tables would have an idle client tell of its telling for ever.
+        let told = |of: &&TableFelt| !of.name.as_deref().is_some_and(is_own);
+        for of in tables.values().map(|of| &**of).chain([&self.others]).filter(told) {
+            if let Some(became) = of.take() {
+                lock(&self.windows).at(now_s).add(of.name.as_deref(), became);
+            }
+        }
+    }
+}
+
+impl Inner {
+    /// Counts what became of an operation on items, if the cluster is told of it. The catalogue does not count.
+    pub(crate) fn count<T>(&self, table: &TableRow, way: usize, result: &Result<T, Error>) {
+        if let Some(felt) = self.felt.as_ref().filter(|_| table.id != TableId::CATALOGUE) {
+            felt.count(table, way, result.as_ref().err());
+        }
+    }
+
+    /// The same for an operation on several items, once for each of their tables.
+    pub(crate) fn count_each<'t, T>(
+        &self,
+        tables: impl Iterator<Item = &'t TableRow>,
+        way: usize,
+        result: &Result<T, Error>,
+    ) {
+        if self.felt.is_some() {
+            let tables: HashMap<TableId, &TableRow> = tables.map(|table| (table.id, table)).collect();
+            tables.values().for_each(|table| self.count(table, way, result));
+        }
+    }
+}
+
+impl Client {
+    /// Tells the cluster, for a short while, what it does not know yet of this client's operations.
+    pub(crate) async fn tell_the_rest(&self) {
+        if let Some(felt) = &self.inner().felt {
+            felt.gather(now_s());
+            // Whoever ends waits for nothing more.
+            let _ = timeout(LAST_WORD, self.tell_ended(&felt.windows, &felt.teller, u64::MAX)).await;
+        }
+    }
+}
+
+/// Tells the cluster of each window that is over, as long as the client can be found.
+pub(crate) async fn run_teller(find: impl Fn() -> Option<Client>) {
+    let mut tell_at = Instant::now();
+    loop {
+        sleep(LOOK_EVERY).await;
+        let Some(client) = find() else { return };
+        let Some(felt) = &client.inner().felt else { return };
+        let now_s = now_s();
+        felt.gather(now_s);
+        if Instant::now() < tell_at {
+            continue;
+        }
+        if let Err(error) = client.tell_ended(&felt.windows, &felt.teller, now_s).await {
+            tracing::debug!(%error, "cannot send the availability report yet");
+            tell_at = Instant::now() + AGAIN_AFTER;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Cluster, Failure, RefusalCode, Request};
+    use crate::{CreateTable, KeyType, Told, attribute};
+    use evenkeel_availability::{DAY_S, READS, WRITES};
+
+    /// A client of an application, which makes one attempt, and the table `ships`.
+    async fn telling(cluster: &Cluster) -> Client {
+        let mut config = cluster.config();
+        (config.tells_as, config.retry.attempts_max) = (Some("harbour".to_owned()), 1);
+        let client = Client::connect(config).await.unwrap();
+        let table = CreateTable::with_keys("ships", ("name", KeyType::S), None);
+        client.create_table_if_missing(table).await.unwrap();
+        client.items("ships").update("Meteor").set("voyages", 1).await.unwrap();
+        client
+    }
+
+    #[tokio::test]
+    async fn operations_count_by_what_became_of_them() {
+        let cluster = Cluster::start().await;
+        let client = telling(&cluster).await;
+        let ships = client.items("ships");
+        let change = || ships.update("Meteor").set("voyages", 2);
+        assert!(change().when(attribute("voyages").equals(7)).await.is_err(), "an answer all the same");
+        cluster.fail_next(Request::Update, Failure::Refused(RefusalCode::TableThroughput));
+        assert!(matches!(change().await, Err(Error::Throttled { .. })));
+        cluster.fail_next(Request::Update, Failure::Refused(RefusalCode::Invalid));
+        assert!(matches!(change().await, Err(Error::Invalid { .. })));
+        cluster.fail_next(Request::Get, Failure::Overloaded);
+        assert!(matches!(ships.get("Meteor").await, Err(Error::Overloaded { .. })));
+
+        let felt = client.inner().felt.as_ref().unwrap();
+        felt.gather(0);
+        let mut windows = lock(&felt.windows);
+        let became = windows.at(0).tables["ships"];
+        assert_eq!(became[READS], Tally { failed: 1, lost: 1, ..Tally::default() });
+        assert_eq!(became[WRITES], Tally { done: 2, throttled: 1, ..Tally::default() });
+    }
+
+    #[tokio::test]
+    async fn a_client_that_ends_tells_the_rest() {
+        let cluster = Cluster::start().await;
+        let (reader, client) = (cluster.client().await, telling(&cluster).await);
+        reader.keep_availability().await.unwrap();
+        let day = now_s() / DAY_S;
+        client.finish().await;
+        let mut told = Vec::new();
+        for day in [day, day + 1] {
+            reader.told_of(day, |row| told.push(row)).await.unwrap();
+        }
+        let [Told::Window(row)] = &told[..] else { panic!("{told:?}") };
+        assert!(row.teller.name.starts_with("harbour ") && row.all[WRITES].done == 1, "{row:?}");
+    }
+
+    #[tokio::test]
+    async fn only_a_client_that_tells_counts_and_it_ends_with_its_last_clone() {
+        let cluster = Cluster::start().await;
+        assert!(cluster.client().await.inner().felt.is_none());
+        let client = telling(&cluster).await;
+        let find = client.weak();
+        assert!(find().is_some());
+        drop(client);
+        assert!(find().is_none(), "the task that tells does not hold it");
+    }
+}

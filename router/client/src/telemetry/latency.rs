@@ -1,0 +1,130 @@
+//! How long operations take: a histogram for each kind of them.
+
+use crate::transport::pending::lock;
+use evenkeel_model::TableId;
+use hdrhistogram::Histogram;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+/// Significant digits of latencies.
+const DIGITS: u8 = 3;
+
+/// The kinds of operations, by their places in [`NAMES`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Get,
+    Put,
+    Update,
+    Delete,
+    Range,
+    Transact,
+    Together,
+}
+
+const NAMES: [&str; 7] = ["get", "put", "update", "delete", "range", "transact", "together"];
+
+/// How long the operations of one kind have taken, each from its call to its result, retries included.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OperationLatencies {
+    /// `get`, `put`, `update`, `delete` or `range`. Queries and scans consist of ranges, one a page. Transactions are
+    /// `transact`, and items that are read as of one moment `together`.
+    pub operation: &'static str,
+    /// How many there were, failed ones included.
+    pub count: u64,
+    /// What they took on average.
+    pub mean: Duration,
+    /// What half of them took at most.
+    pub p50: Duration,
+    /// What 99 % of them took at most.
+    pub p99: Duration,
+    /// What 99.9 % of them took at most.
+    pub p999: Duration,
+    /// What the longest took.
+    pub max: Duration,
+}
+
+/// The latencies of a client's operations, in microseconds.
+pub(crate) struct Timing([Mutex<Histogram<u64>>; NAMES.len()]);
+
+/// An operation that is timed. Only those that end count, not those whose futures are dropped.
+pub(crate) struct Timed<'a> {
+    latencies_us: Option<&'a Mutex<Histogram<u64>>>,
+    began: Instant,
+}
+
+impl Timing {
+    pub(crate) fn new() -> Timing {
+        let empty = |_| Mutex::new(Histogram::new(DIGITS).expect("so few digits are supported"));
+        Timing(NAMES.map(empty))
+    }
+
+    /// An operation on a table begins. Those on the catalogue are the client's own and do not count.
+    pub(crate) fn begin(&self, operation: Operation, table: TableId) -> Timed<'_> {
+        let latencies_us = (table != TableId::CATALOGUE).then_some(&self.0[operation as usize]);
+        Timed { latencies_us, began: Instant::now() }
+    }
+
+    /// The latencies of each kind of operation that there was.
+    pub(crate) fn latencies(&self) -> Vec<OperationLatencies> {
+        let named = NAMES.into_iter().zip(&self.0);
+        named.filter_map(|(operation, latencies)| summary(operation, &lock(latencies))).collect()
+    }
+}
+
+impl Timed<'_> {
+    /// The operation has ended just now.
+    pub(crate) fn end(self) {
+        let Some(latencies_us) = self.latencies_us else {
+            return;
+        };
+        let took_us = u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX);
+        // It fails only if there is no memory for so long a time, which is no reason to fail the operation.
+        let _ = lock(latencies_us).record(took_us);
+    }
+}
+
+fn summary(operation: &'static str, latencies_us: &Histogram<u64>) -> Option<OperationLatencies> {
+    let at = |quantile| Duration::from_micros(latencies_us.value_at_quantile(quantile));
+    (!latencies_us.is_empty()).then(|| OperationLatencies {
+        operation,
+        count: latencies_us.len(),
+        mean: Duration::from_secs_f64(latencies_us.mean() / 1e6),
+        p50: at(0.5),
+        p99: at(0.99),
+        p999: at(0.999),
+        max: Duration::from_micros(latencies_us.max()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_operation_has_its_place() {
+        use Operation::{Delete, Get, Put, Range, Together, Transact, Update};
+        let all = [Get, Put, Update, Delete, Range, Transact, Together];
+        let names = all.map(|operation| format!("{operation:?}").to_lowercase());
+        assert_eq!(names, NAMES);
+        let timing = Timing::new();
+        timing.begin(Update, TableId(7)).end();
+        timing.begin(Get, TableId::CATALOGUE).end();
+        let _dropped = timing.begin(Put, TableId(7));
+        let told: Vec<_> = timing.latencies().iter().map(|told| (told.operation, told.count)).collect();
+        assert_eq!(told, [("update", 1)]);
+    }
+
+    #[test]
+    fn latencies_are_told_to_three_digits() {
+        let mut latencies_us = Histogram::new(DIGITS).unwrap();
+        for took_us in 1..=10_000 {
+            latencies_us.record(took_us).unwrap();
+        }
+        let told = summary("get", &latencies_us).unwrap();
+        let expected = [(told.mean, 5_000), (told.p50, 5_000), (told.p99, 9_900), (told.p999, 9_990)];
+        for (found, expected) in expected.into_iter().chain([(told.max, 10_000)]) {
+            assert!(found.as_micros().abs_diff(expected) <= 10, "{told:?}");
+        }
+        assert_eq!(told.count, 10_000);
+    }
+}

@@ -1,0 +1,8 @@
+//! QUIC connections to shards, and the requests in flight on them.
+
+pub(crate) mod connection;
+pub(crate) mod endpoint;
+pub(crate) mod identity;
+pub(crate) mod links;
+pub(crate) mod pending;
+pub(crate) mod race;

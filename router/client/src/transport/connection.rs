@@ -1,0 +1,360 @@
+//! A connection to one shard of a node: two lanes, and the requests under way on them.
+
+use crate::limits::{
+    CONNECT_HEAD_START, CONNECT_TIMEOUT, CONNECTION_UNACKNOWLEDGED_BYTES_MAX, CONNECTION_WINDOW_BYTES,
+    DATAGRAM_SENT_BYTES_MAX, IDLE_TIMEOUT_MS, INITIAL_ROUND_TRIP, INITIAL_WINDOW_BYTES, KEEP_ALIVE,
+    LANE_WINDOW_BYTES, PACKETS_UNACKNOWLEDGED_MAX, REQUESTS_IN_FLIGHT_MAX, SILENT_TICKS_MAX,
+    SMALL_BODY_BYTES_MAX, WATCH_TICK,
+};
+use crate::telemetry::statistics::Counters;
+use crate::tls::SERVER_NAME;
+use crate::transport::endpoint::{Endpoint, Lane, Line};
+use crate::transport::identity::ClientTls;
+use crate::transport::pending::{Errand, Lost, lock};
+use crate::transport::race::first;
+use bytes::Bytes;
+use evenkeel_caller::Target;
+use evenkeel_model::{ClusterId, Place};
+use evenkeel_wire::message::{ArchivedWelcome, Hello, NodeAddress, Ping, Welcome};
+use evenkeel_wire::{
+    Frame, HEADER_BYTES, Kind, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode,
+};
+use quinn::congestion::CubicConfig;
+use quinn::crypto::rustls::QuicClientConfig;
+use quinn::{AckFrequencyConfig, ClientConfig, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, sleep_until, timeout};
+
+/// Which lane a request takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LaneChoice {
+    /// The small lane, unless the body is large.
+    BySize,
+    /// The bulk lane: the answer is expected to be large.
+    Bulk,
+}
+
+/// What a node said about itself and its cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Greeting {
+    pub(crate) cluster: ClusterId,
+    /// The highest protocol version that both sides speak.
+    pub(crate) version: u16,
+    pub(crate) place: Place,
+    pub(crate) nodes: Vec<NodeAddress>,
+    pub(crate) catalogue: Vec<Place>,
+}
+
+impl From<&ArchivedWelcome> for Greeting {
+    fn from(welcome: &ArchivedWelcome) -> Greeting {
+        Greeting {
+            cluster: ClusterId(welcome.cluster.0.into()),
+            version: welcome.version.into(),
+            place: (&welcome.place).into(),
+            nodes: welcome.nodes.iter().map(NodeAddress::from).collect(),
+            catalogue: welcome.catalogue.iter().map(Place::from).collect(),
+        }
+    }
+}
+
+/// A connection from its beginning on. Dropping it closes it.
+struct Open(Arc<Line>);
+
+impl Deref for Open {
+    type Target = Arc<Line>;
+
+    fn deref(&self) -> &Arc<Line> {
+        &self.0
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.0.lose("the connection is no longer needed");
+    }
+}
+
+/// A greeted connection. Dropping it closes it.
+pub(crate) struct Connection {
+    line: Open,
+    in_flight: Semaphore,
+    greeting: Greeting,
+}
+
+/// Why a connection could not be made, for a person.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct ConnectFailure(pub(crate) Arc<str>);
+
+impl ConnectFailure {
+    fn new(reason: impl Display) -> ConnectFailure {
+        ConnectFailure(reason.to_string().into())
+    }
+}
+
+/// Makes connections.
+pub(crate) struct Dialer {
+    endpoint: Endpoint,
+    tls: ClientTls,
+    cluster: Option<ClusterId>,
+    incarnation: u64,
+    counters: Arc<Counters>,
+    started: Instant,
+    /// The addresses of all nodes, as the nodes have told them.
+    nodes: Mutex<Vec<NodeAddress>>,
+}
+
+impl Dialer {
+    pub(crate) fn new(
+        endpoint: Endpoint,
+        tls: ClientTls,
+        cluster: Option<ClusterId>,
+        incarnation: u64,
+        counters: Arc<Counters>,
+    ) -> Dialer {
+        let (started, nodes) = (Instant::now(), Mutex::default());
+        Dialer { endpoint, tls, cluster, incarnation, counters, started, nodes }
+    }
+
+    /// Microseconds since the client began.
+    pub(crate) fn clock_us(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
+    }
+
+    /// The nodes that have been heard of.
+    pub(crate) fn nodes(&self) -> Vec<NodeAddress> {
+        lock(&self.nodes).clone()
+    }
+
+    /// Where a shard is, if its node has been heard of.
+    pub(crate) fn target(&self, place: Place) -> Option<Target> {
+        Target::find(&lock(&self.nodes), place)
+    }
+
+    /// Takes note of the addresses that a node tells; the newest ones count.
+    fn learn(&self, said: &[NodeAddress]) {
+        let mut nodes = lock(&self.nodes);
+        for node in said {
+            match nodes.iter_mut().find(|known| known.id == node.id) {
+                Some(known) => known.clone_from(node),
+                None => nodes.push(node.clone()),
+            }
+        }
+    }
+
+    pub(crate) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    /// Connects to `host:port` and greets the node there. If a name has several addresses, the first one that answers counts.
+    pub(crate) async fn dial(&self, address: &str) -> Result<Connection, ConnectFailure> {
+        self.dial_as(address, SERVER_NAME).await
+    }
+
+    /// As [`dial`](Dialer::dial), if the certificate there has to carry this name.
+    pub(crate) async fn dial_as(&self, address: &str, name: &str) -> Result<Connection, ConnectFailure> {
+        let result = self.dial_any(address, name).await;
+        match &result {
+            Ok(connection) => {
+                self.learn(&connection.greeting().nodes);
+                self.counters.connections.add(1);
+            }
+            Err(_) => self.counters.connections_failed.add(1),
+        }
+        result
+    }
+
+    async fn dial_any(&self, address: &str, name: &str) -> Result<Connection, ConnectFailure> {
+        let failed = |error| ConnectFailure::new(format_args!("the name cannot be resolved: {error}"));
+        let mut found: Vec<_> = tokio::net::lookup_host(address).await.map_err(failed)?.collect();
+        // Nodes whose hosts have names listen on IPv4 unless they are told otherwise.
+        found.sort_by_key(SocketAddr::is_ipv6);
+        self.dial_first(found, name).await
+    }
+
+    /// Connects to the first address that answers.
+    async fn dial_first(&self, addresses: Vec<SocketAddr>, name: &str) -> Result<Connection, ConnectFailure> {
+        let dialed = addresses.into_iter().map(|address| self.dial_in_time(address, name)).collect();
+        let connected = first(dialed, CONNECT_HEAD_START).await;
+        connected.map_err(|mut failures| {
+            failures.pop().unwrap_or_else(|| ConnectFailure::new("the name has no address"))
+        })
+    }
+
+    async fn dial_in_time(&self, address: SocketAddr, name: &str) -> Result<Connection, ConnectFailure> {
+        let late =
+            |_| Err(ConnectFailure::new(format_args!("{address} did not answer in {CONNECT_TIMEOUT:?}")));
+        timeout(CONNECT_TIMEOUT, self.dial_one(address, name)).await.unwrap_or_else(late)
+    }
+
+    async fn dial_one(&self, address: SocketAddr, name: &str) -> Result<Connection, ConnectFailure> {
+        let config = quic_config(self.tls.get()).map_err(ConnectFailure::new)?;
+        let line = Open(self.endpoint.connect(config, address, name));
+        let greeting = self.greet(&line).await?;
+        tokio::spawn(watch(line.clone(), self.started));
+        Ok(Connection { line, in_flight: Semaphore::new(REQUESTS_IN_FLIGHT_MAX), greeting })
+    }
+
+    async fn greet(&self, line: &Arc<Line>) -> Result<Greeting, ConnectFailure> {
+        let hello = Hello {
+            cluster: self.cluster,
+            version_min: PROTOCOL_VERSION_MIN,
+            version_max: PROTOCOL_VERSION,
+            incarnation: self.incarnation,
+        };
+        let waiter = line.pending.wait().map_err(ConnectFailure::new)?;
+        let timeout_us = u64::try_from(CONNECT_TIMEOUT.as_micros()).expect("seconds fit");
+        line.send(Lane::Small, encode(&hello, waiter.id(), timeout_us));
+        let answer = waiter.await.map_err(ConnectFailure::new)?;
+        if answer.header.kind == Kind::Refusal as u16 {
+            let refusal = decode::<Refusal>(&answer).map_err(ConnectFailure::new)?;
+            return Err(ConnectFailure::new(format_args!("the node refused: {}", refusal.message)));
+        }
+        let welcome = decode::<Welcome>(&answer).map_err(ConnectFailure::new)?;
+        let version = u16::from(welcome.version);
+        if !evenkeel_wire::frame::versions().contains(&version) {
+            let text = format_args!("the node chose protocol version {version}, which was not offered");
+            return Err(ConnectFailure::new(text));
+        }
+        let greeting = Greeting::from(welcome);
+        match self.cluster {
+            Some(wanted) if wanted != greeting.cluster => {
+                let found = greeting.cluster;
+                Err(ConnectFailure::new(format_args!("the node belongs to cluster {found}, not {wanted}")))
+            }
+            _ => Ok(greeting),
+        }
+    }
+}
+
+/// Gives the connection up if the node owes answers and shows no sign of life. While nobody waits for any, this only keeps it
+/// alive. Ends soon after the connection.
+async fn watch(line: Arc<Line>, started: Instant) {
+    // A live node acknowledges this, however long its answers take.
+    let ping = || line.send(Lane::Small, encode(&Ping {}, 0, 0));
+    let (mut heard, mut silent) = (line.heard(), 0);
+    while !line.pending.is_lost() {
+        if !line.pending.is_waiting() {
+            tokio::select! {
+                () = line.pending.until_waiting() => (heard, silent) = (line.heard(), 0),
+                () = sleep_until(next_keep_alive(started, Instant::now()).into()) => {
+                    ping();
+                    continue;
+                }
+            }
+        }
+        sleep(WATCH_TICK).await;
+        line.pending.give_up_late_errands(tokio::time::Instant::now());
+        let now = line.heard();
+        if now != heard || !line.pending.is_waiting() {
+            (heard, silent) = (now, 0);
+            continue;
+        }
+        silent += 1;
+        if silent >= SILENT_TICKS_MAX {
+            return line.lose("the node stopped responding");
+        }
+        ping();
+    }
+}
+
+/// When idle connections break the silence next. All of one client do so at the same moment, so that it wakes up once for them.
+fn next_keep_alive(started: Instant, now: Instant) -> Instant {
+    let passed = now.saturating_duration_since(started).div_duration_f64(KEEP_ALIVE);
+    started + KEEP_ALIVE.mul_f64(passed.floor() + 1.0)
+}
+
+impl Connection {
+    pub(crate) fn greeting(&self) -> &Greeting {
+        &self.greeting
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        self.line.pending.is_lost()
+    }
+
+    /// See [`Line::run`].
+    pub(crate) fn run(&self, errand: Arc<dyn Errand>) {
+        self.line.run(errand);
+    }
+
+    /// Sends the frame that `encode` makes for a request id, and waits for its answer. `sent` becomes true
+    /// before the first byte can reach the node. Dropping the future abandons the answer.
+    pub(crate) async fn request(
+        &self,
+        choice: LaneChoice,
+        encode: impl FnOnce(u64) -> Bytes,
+        sent: &mut bool,
+    ) -> Result<Frame, Lost> {
+        let _permit = self.in_flight.acquire().await.expect("the semaphore is never closed");
+        let waiter = self.line.pending.wait()?;
+        let frame = encode(waiter.id());
+        let is_bulk = choice == LaneChoice::Bulk || frame.len() > HEADER_BYTES + SMALL_BODY_BYTES_MAX;
+        let lane = if is_bulk { Lane::Bulk } else { Lane::Small };
+        self.line.ready(lane).await;
+        *sent = true;
+        self.line.send(lane, frame);
+        waiter.await
+    }
+}
+
+/// How quinn is set up for connections to nodes.
+pub(crate) fn quic_config(tls: Arc<rustls::ClientConfig>) -> Result<ClientConfig, &'static str> {
+    let crypto = QuicClientConfig::try_from(tls)
+        .map_err(|_| "the TLS configuration lacks the cipher suite that QUIC needs")?;
+    let mut discovery = MtuDiscoveryConfig::default();
+    discovery.upper_bound(DATAGRAM_SENT_BYTES_MAX);
+    let mut cubic = CubicConfig::default();
+    cubic.initial_window(INITIAL_WINDOW_BYTES);
+    let mut acknowledgements = AckFrequencyConfig::default();
+    acknowledgements.ack_eliciting_threshold(VarInt::from_u32(PACKETS_UNACKNOWLEDGED_MAX));
+    let mut transport = TransportConfig::default();
+    transport
+        .max_concurrent_bidi_streams(VarInt::from_u32(0))
+        .max_concurrent_uni_streams(VarInt::from_u32(0))
+        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MS))))
+        .stream_receive_window(VarInt::from_u32(LANE_WINDOW_BYTES))
+        .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
+        .send_window(CONNECTION_UNACKNOWLEDGED_BYTES_MAX)
+        .initial_rtt(INITIAL_ROUND_TRIP)
+        .datagram_receive_buffer_size(None)
+        .mtu_discovery_config(Some(discovery))
+        .ack_frequency_config(Some(acknowledgements))
+        .congestion_controller_factory(Arc::new(cubic));
+    let mut config = ClientConfig::new(Arc::new(crypto));
+    config.transport_config(Arc::new(transport));
+    Ok(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::dialer;
+    use crate::testing::Cluster;
+    use std::net::UdpSocket;
+
+    #[test]
+    fn connections_that_fell_idle_at_different_moments_are_kept_alive_at_the_same() {
+        let started = Instant::now();
+        let next = |periods: f64| next_keep_alive(started, started + KEEP_ALIVE.mul_f64(periods)) - started;
+        assert_eq!([0.0, 7.1, 7.9, 8.0].map(next), [1, 8, 8, 9].map(|periods| periods * KEEP_ALIVE));
+    }
+
+    #[tokio::test]
+    async fn a_name_may_have_addresses_of_machines_that_are_away() {
+        let cluster = Cluster::start().await;
+        let dialer = dialer(&cluster.config(), Arc::default()).unwrap();
+        let away = [(); 3].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
+        let away = away.iter().map(UdpSocket::local_addr);
+        let here = [cluster.endpoints()[0].local_addr()];
+        let addresses = away.chain(here).map(Result::unwrap).collect();
+        let began = Instant::now();
+        dialer.dial_first(addresses, SERVER_NAME).await.unwrap();
+        assert!(began.elapsed() < 3 * CONNECT_TIMEOUT, "nobody waits for each of them");
+    }
+}

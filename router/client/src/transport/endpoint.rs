@@ -1,0 +1,117 @@
+//! The client's end of QUIC: one socket, and one task that drives quinn's protocol machine for all connections.
+//!
+//! ```text
+//! requests ── Line::send ── orders ──▶ the task ──▶ socket
+//!          ◀────── Line::pending ───── (turns)  ◀── socket
+//! ```
+//!
+//! So a request is one hop from the socket, and so is its answer. With quinn's own tasks, an answer passes three of them
+//! (decision 0017).
+
+mod commands;
+mod driver;
+mod handle;
+mod peer;
+#[cfg(unix)]
+mod socket;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use handle::{Lane, Line};
+
+use crate::telemetry::statistics::Counters;
+use commands::{Dial, Order, Orders};
+use driver::Turns;
+use quinn::{AsyncUdpSocket, ClientConfig};
+use socket2::{Domain, Protocol, Socket, Type};
+use std::future::poll_fn;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Why connections end with their client.
+const CLOSED: &str = "the client was closed";
+
+/// Where connections begin. Dropping it closes all of them.
+pub(crate) struct Endpoint {
+    orders: Arc<Orders>,
+    counters: Arc<Counters>,
+    is_ipv6: bool,
+    /// Its sender lives as long as the task.
+    task: watch::Receiver<()>,
+}
+
+impl Endpoint {
+    /// An endpoint on a socket for both families, or for IPv4 where there is no IPv6. Must be called in a runtime.
+    pub(crate) fn bind(counters: Arc<Counters>) -> io::Result<Endpoint> {
+        Endpoint::on(socket()?, counters)
+    }
+
+    fn on(socket: Arc<dyn AsyncUdpSocket>, counters: Arc<Counters>) -> io::Result<Endpoint> {
+        let is_ipv6 = socket.local_addr()?.is_ipv6();
+        let orders = Arc::new(Orders::default());
+        let mut turns = Turns::new(socket, orders.clone());
+        let (is_running, task) = watch::channel(());
+        tokio::spawn(async move {
+            poll_fn(|context| turns.take(context)).await;
+            drop((turns, is_running));
+        });
+        Ok(Endpoint { orders, counters, is_ipv6, task })
+    }
+
+    /// Begins a connection to somebody whose certificate has this name. Frames that are sent on it leave behind the
+    /// handshake. If that fails, the line is lost.
+    pub(crate) fn connect(&self, config: ClientConfig, address: SocketAddr, name: &str) -> Arc<Line> {
+        let line = Arc::new(Line::new(self.orders.clone(), self.counters.clone()));
+        let address = match (address, self.is_ipv6) {
+            (SocketAddr::V4(address), true) => (address.ip().to_ipv6_mapped(), address.port()).into(),
+            (SocketAddr::V6(_), false) => {
+                line.end(&format_args!("{address} cannot be reached: this machine has no IPv6"));
+                return line;
+            }
+            _ => address,
+        };
+        let dial = Box::new(Dial { config, address, name: name.to_owned() });
+        if !self.orders.give(Order::Connect(line.clone(), dial)) {
+            line.end(CLOSED);
+        }
+        line
+    }
+
+    /// Closes all connections. No more are made.
+    pub(crate) fn close(&self) {
+        self.orders.give(Order::End);
+    }
+
+    /// Waits until it is closed, and the other sides have been told.
+    pub(crate) async fn closed(&self) {
+        // Nothing is ever sent.
+        let _ = self.task.clone().changed().await;
+    }
+}
+
+impl Drop for Endpoint {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+fn socket() -> io::Result<Arc<dyn AsyncUdpSocket>> {
+    let bound =
+        bind((Ipv6Addr::UNSPECIFIED, 0).into()).or_else(|_| bind((Ipv4Addr::UNSPECIFIED, 0).into()))?;
+    #[cfg(unix)]
+    let socket = Arc::new(socket::Socket::new(bound.into())?);
+    #[cfg(not(unix))]
+    let socket = quinn::Runtime::wrap_udp_socket(&quinn::TokioRuntime, bound.into())?;
+    Ok(socket)
+}
+
+fn bind(address: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.bind(&address.into())?;
+    Ok(socket)
+}

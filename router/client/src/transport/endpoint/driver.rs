@@ -1,0 +1,340 @@
+//! The endpoint's task, which works in turns.
+//!
+//! A turn takes the orders, one batch of datagrams, and the timers that are due. Then it serves each connection that any of
+//! these was for: answers are handed over, frames are written, and datagrams leave. Other tasks run between two turns,
+//! however much is left to do.
+
+use super::CLOSED;
+use super::commands::{Dial, Order, Orders};
+use super::handle::{Lane, Line};
+use super::peer::{Answers, Close, Peer};
+use crate::limits::{
+    DATAGRAM_RECEIVED_BYTES_MAX, DATAGRAMS_PER_TRANSMIT, RECEIVED_BYTES_MAX, RECEIVES_PER_TURN,
+    TRANSMITS_PER_TURN,
+};
+use bytes::BytesMut;
+use quinn::udp::{self, RecvMeta};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use quinn_proto::{ConnectionHandle, DatagramEvent, EcnCodepoint, Endpoint, EndpointConfig, Transmit};
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, IoSliceMut};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Instant;
+use std::{array, mem};
+use tokio::time::{Sleep, sleep_until};
+
+/// All that the task has.
+pub(super) struct Turns {
+    orders: Arc<Orders>,
+    /// Working space for the orders of one turn.
+    taken: Vec<Order>,
+    endpoint: Endpoint,
+    /// The connections, by their handles.
+    peers: Vec<Option<Box<Peer>>>,
+    /// Those that have something to do, each once.
+    listed: VecDeque<ConnectionHandle>,
+    answers: Answers,
+    socket: Arc<dyn AsyncUdpSocket>,
+    /// Room for one batch of datagrams, and for what the kernel tells about them.
+    received: Vec<u8>,
+    about: [RecvMeta; RECEIVES_PER_TURN],
+    outlet: Outlet,
+    /// At or before the earliest deadline of any connection.
+    deadline: Option<Instant>,
+    timer: Pin<Box<Sleep>>,
+    is_ending: bool,
+}
+
+/// Where datagrams leave.
+struct Outlet {
+    socket: Arc<dyn AsyncUdpSocket>,
+    room: Pin<Box<dyn UdpPoller>>,
+    buffer: Vec<u8>,
+    /// What is in the buffer, until the socket has taken it.
+    unsent: Option<Transmit>,
+    /// Whether the socket has refused it.
+    is_full: bool,
+}
+
+impl Turns {
+    pub(super) fn new(socket: Arc<dyn AsyncUdpSocket>, orders: Arc<Orders>) -> Turns {
+        let mut config = EndpointConfig::default();
+        config.max_udp_payload_size(DATAGRAM_RECEIVED_BYTES_MAX).expect("at least 1200 bytes");
+        let room = socket.clone().create_io_poller();
+        Turns {
+            orders,
+            taken: Vec::new(),
+            endpoint: Endpoint::new(Arc::new(config), None, !socket.may_fragment(), None),
+            peers: Vec::new(),
+            listed: VecDeque::new(),
+            answers: Answers::default(),
+            received: vec![0; RECEIVES_PER_TURN * RECEIVED_BYTES_MAX],
+            about: Default::default(),
+            outlet: Outlet { socket: socket.clone(), room, buffer: Vec::new(), unsent: None, is_full: false },
+            socket,
+            deadline: None,
+            timer: Box::pin(sleep_until(tokio::time::Instant::now())),
+            is_ending: false,
+        }
+    }
+
+    /// Takes one turn. Ready behind [`Order::End`], when no connection is left; or if the socket is of no use.
+    pub(super) fn take(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        match self.turn(context) {
+            Ok(_) if self.is_ending && self.endpoint.open_connections() == 0 => return Poll::Ready(()),
+            Ok(true) => context.waker().wake_by_ref(),
+            Ok(false) => {}
+            Err(error) => {
+                self.end_all(&format!("the client's socket has failed: {error}"));
+                return Poll::Ready(());
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Returns whether there is more to do at once. If not, whatever brings more wakes the task.
+    fn turn(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
+        let now = tokio::time::Instant::now().into_std();
+        self.obey(context, now);
+        let may_receive = self.receive(context, now)?;
+        self.expire(now);
+        self.outlet.flush(context)?;
+        for _ in 0..self.listed.len() {
+            let handle = self.listed.pop_front().expect("counted");
+            self.serve(context, handle, now)?;
+        }
+        let may_send = !self.listed.is_empty() && self.outlet.unsent.is_none();
+        Ok(may_receive || may_send || self.is_due(context))
+    }
+
+    fn obey(&mut self, context: &Context<'_>, now: Instant) {
+        let mut taken = mem::take(&mut self.taken);
+        self.orders.take(&mut taken, context.waker());
+        for order in taken.drain(..) {
+            match order {
+                Order::Connect(line, dial) => self.connect(line, *dial, now),
+                Order::Send(line, lane, frame) => {
+                    if let Some(peer) = self.list_line(&line) {
+                        peer.queue(lane, frame);
+                    }
+                }
+                Order::Run(line, errand, id) => {
+                    if let Some(peer) = self.list_line(&line) {
+                        peer.queue(Lane::Small, errand.frame(id));
+                    }
+                }
+                Order::Close(line) => {
+                    if let Some(peer) = self.list_line(&line) {
+                        peer.close(now, Close::Unwanted, CLOSED);
+                    }
+                }
+                Order::End => {
+                    self.is_ending = true;
+                    for handle in (0..self.peers.len()).map(ConnectionHandle) {
+                        if let Some(peer) = self.list(handle) {
+                            peer.close(now, Close::Shutdown, CLOSED);
+                        }
+                    }
+                }
+            }
+        }
+        self.taken = taken;
+    }
+
+    /// Apart, because a connection passes through its stack, which would be pages more for each turn to touch.
+    #[inline(never)]
+    fn connect(&mut self, line: Arc<Line>, Dial { config, address, name }: Dial, now: Instant) {
+        match self.endpoint.connect(now, config, address, &name) {
+            Ok((handle, quic)) => {
+                line.handle.set(handle).expect("a line is connected once");
+                self.peers.resize_with(self.peers.len().max(handle.0 + 1), || None);
+                self.peers[handle.0] = Some(Box::new(Peer::new(quic, line)));
+                self.list(handle);
+            }
+            Err(error) => drop(line.end(&error)),
+        }
+    }
+
+    /// The connection with this handle, which is served in this turn.
+    fn list(&mut self, handle: ConnectionHandle) -> Option<&mut Peer> {
+        let peer = self.peers[handle.0].as_deref_mut()?;
+        if !mem::replace(&mut peer.is_listed, true) {
+            self.listed.push_back(handle);
+        }
+        Some(peer)
+    }
+
+    /// The same for a line, unless its connection is gone.
+    fn list_line(&mut self, line: &Arc<Line>) -> Option<&mut Peer> {
+        self.list(*line.handle.get()?).filter(|peer| Arc::ptr_eq(&peer.line, line))
+    }
+
+    /// Receives until the socket is empty or the turn has had its share. Returns whether there may be more.
+    fn receive(&mut self, context: &mut Context<'_>, now: Instant) -> io::Result<bool> {
+        let mut received = mem::take(&mut self.received);
+        let mut buffers = received.chunks_exact_mut(RECEIVED_BYTES_MAX);
+        let mut buffers: [_; RECEIVES_PER_TURN] =
+            array::from_fn(|_| IoSliceMut::new(buffers.next().expect("one for each")));
+        let mut left = RECEIVES_PER_TURN;
+        while left > 0 {
+            let count = match self.socket.poll_recv(context, &mut buffers[..left], &mut self.about[..left]) {
+                Poll::Pending => break,
+                Poll::Ready(Ok(count)) => count,
+                // Some systems tell so that an earlier datagram has found nobody.
+                Poll::Ready(Err(error)) if error.kind() == ErrorKind::ConnectionReset => continue,
+                Poll::Ready(Err(error)) => return Err(error),
+            };
+            for (at, buffer) in buffers[..count].iter().enumerate() {
+                let about = self.about[at];
+                self.take_datagrams(&buffer[..about.len], &about, now);
+            }
+            left -= count;
+        }
+        self.received = received;
+        Ok(left == 0)
+    }
+
+    /// Takes datagrams of one sender that the kernel has put together.
+    fn take_datagrams(&mut self, bytes: &[u8], about: &RecvMeta, now: Instant) {
+        let ecn = about.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
+        // The only copy: datagrams and frames are views of it.
+        let mut rest = BytesMut::from(bytes);
+        while !rest.is_empty() {
+            let datagram = rest.split_to(about.stride.min(rest.len()));
+            let mut response = Vec::new();
+            match self.endpoint.handle(now, about.addr, about.dst_ip, ecn, datagram, &mut response) {
+                Some(DatagramEvent::ConnectionEvent(handle, event)) => {
+                    if let Some(peer) = self.list(handle) {
+                        peer.quic.handle_event(event);
+                        peer.line.heard.fetch_add(1, Ordering::Relaxed);
+                    }
+                }
+                // It belongs to no connection. Without room it is lost, as any datagram may be.
+                Some(DatagramEvent::Response(transmit)) => {
+                    drop(self.socket.try_send(&on_the_wire(&transmit, &response)));
+                }
+                Some(DatagramEvent::NewConnection(incoming)) => self.endpoint.ignore(incoming),
+                None => {}
+            }
+        }
+    }
+
+    /// Fires the timers that are due, and finds the next one among the other connections.
+    fn expire(&mut self, now: Instant) {
+        if self.deadline.is_none_or(|deadline| deadline > now) {
+            return;
+        }
+        self.deadline = None;
+        for handle in (0..self.peers.len()).map(ConnectionHandle) {
+            let Some(peer) = &mut self.peers[handle.0] else { continue };
+            match peer.deadline {
+                Some(deadline) if deadline <= now => {
+                    peer.quic.handle_timeout(now);
+                    self.list(handle);
+                }
+                deadline => self.wake_at(deadline),
+            }
+        }
+    }
+
+    fn serve(&mut self, context: &mut Context<'_>, handle: ConnectionHandle, now: Instant) -> io::Result<()> {
+        let peer = self.peers[handle.0].as_deref_mut().expect("only this removes one");
+        peer.is_listed = false;
+        peer.exchange(now, &mut self.answers);
+        while let Some(event) = peer.quic.poll_endpoint_events() {
+            if let Some(answer) = self.endpoint.handle_event(handle, event) {
+                peer.quic.handle_event(answer);
+            }
+        }
+        if peer.quic.is_drained() {
+            peer.line.end(CLOSED);
+            self.peers[handle.0] = None;
+            return Ok(());
+        }
+        let has_more = self.outlet.send(context, peer, now)?;
+        peer.deadline = peer.quic.poll_timeout();
+        let deadline = peer.deadline;
+        self.wake_at(deadline);
+        if has_more {
+            self.list(handle);
+        }
+        Ok(())
+    }
+
+    fn wake_at(&mut self, deadline: Option<Instant>) {
+        self.deadline = self.deadline.into_iter().chain(deadline).min();
+    }
+
+    /// Whether the deadline has come. If not, it wakes the task.
+    fn is_due(&mut self, context: &mut Context<'_>) -> bool {
+        let Some(deadline) = self.deadline.map(tokio::time::Instant::from_std) else { return false };
+        if self.timer.deadline() != deadline {
+            self.timer.as_mut().reset(deadline);
+        }
+        self.timer.as_mut().poll(context).is_ready()
+    }
+
+    /// Fails all connections without a word to the other sides.
+    fn end_all(&mut self, reason: &str) {
+        let ordered = self.orders.end().into_iter().filter_map(|order| match order {
+            Order::Connect(line, _) => Some(line),
+            Order::Send(..) | Order::Run(..) | Order::Close(_) | Order::End => None,
+        });
+        for line in self.peers.drain(..).flatten().map(|peer| peer.line).chain(ordered) {
+            line.end(reason);
+        }
+    }
+}
+
+impl Drop for Turns {
+    fn drop(&mut self) {
+        self.end_all("the client's runtime has shut down");
+    }
+}
+
+impl Outlet {
+    /// Sends what a connection has to say, as far as its share of a turn goes. Returns whether there may be more.
+    fn send(&mut self, context: &mut Context<'_>, peer: &mut Peer, now: Instant) -> io::Result<bool> {
+        let datagrams_max = self.socket.max_transmit_segments().min(DATAGRAMS_PER_TRANSMIT);
+        for _ in 0..TRANSMITS_PER_TURN {
+            if self.unsent.is_some() {
+                break;
+            }
+            self.buffer.clear();
+            self.unsent = peer.quic.poll_transmit(now, datagrams_max, &mut self.buffer);
+            if self.unsent.is_none() {
+                return Ok(false);
+            }
+            self.flush(context)?;
+        }
+        Ok(true)
+    }
+
+    /// Hands the buffer to the socket. If that has no room, it wakes the task when it has.
+    fn flush(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        while let Some(transmit) = &self.unsent {
+            if self.is_full && self.room.as_mut().poll_writable(context)?.is_pending() {
+                break;
+            }
+            match self.socket.try_send(&on_the_wire(transmit, &self.buffer)) {
+                Ok(()) => (self.unsent, self.is_full) = (None, false),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_full = true,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn on_the_wire<'a>(transmit: &Transmit, buffer: &'a [u8]) -> udp::Transmit<'a> {
+    udp::Transmit {
+        destination: transmit.destination,
+        ecn: transmit.ecn.and_then(|ecn| udp::EcnCodepoint::from_bits(ecn as u8)),
+        contents: &buffer[..transmit.size],
+        segment_size: transmit.segment_size,
+        src_ip: transmit.src_ip,
+    }
+}

@@ -1,0 +1,164 @@
+//! A connection as the endpoint's task has it: quinn's protocol machine, and the frames on their way into and out of its
+//! streams.
+
+use super::handle::{Lane, Line};
+use crate::tls;
+use crate::transport::pending::Told;
+use bytes::Bytes;
+use evenkeel_wire::{Cutter, Frame, FrameError, frame};
+use quinn_proto::{Connection, Dir, Event, ReadError, StreamEvent, StreamId, VarInt, WriteError};
+use std::collections::VecDeque;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+/// Why the client closes a connection. The codes are the same as the nodes'.
+#[derive(Clone, Copy)]
+pub(super) enum Close {
+    Shutdown = 0,
+    Malformed = 1,
+    Unwanted = 2,
+}
+
+/// The other side of a line.
+pub(super) struct Peer {
+    pub(super) quic: Connection,
+    pub(super) line: Arc<Line>,
+    /// Whether it is on the list of those that are served next.
+    pub(super) is_listed: bool,
+    /// When its next timer is due, as of when it was served last.
+    pub(super) deadline: Option<Instant>,
+    streams: [Stream; Lane::ALL.len()],
+}
+
+/// What carries a lane.
+#[derive(Default)]
+struct Stream {
+    /// Known behind the handshake.
+    id: Option<StreamId>,
+    /// Frames that it has not taken yet; of the first one it may have taken a part.
+    unwritten: VecDeque<Bytes>,
+    cutter: Cutter,
+}
+
+/// Working space for answers, which all connections share.
+#[derive(Default)]
+pub(super) struct Answers {
+    frames: Vec<Frame>,
+    told: Told,
+}
+
+/// Why a lane is of no use any more.
+#[derive(Debug, thiserror::Error)]
+enum Broken {
+    #[error("the node accepts no QUIC streams")]
+    NotAllowed,
+    #[error("the node closed a QUIC stream")]
+    Ended,
+    #[error(transparent)]
+    Malformed(#[from] FrameError),
+}
+
+impl Peer {
+    pub(super) fn new(quic: Connection, line: Arc<Line>) -> Peer {
+        Peer { quic, line, is_listed: false, deadline: None, streams: Default::default() }
+    }
+
+    pub(super) fn queue(&mut self, lane: Lane, frame: Bytes) {
+        self.streams[lane as usize].unwritten.push_back(frame);
+    }
+
+    /// Ends the connection, and tells the other side why.
+    pub(super) fn close(&mut self, now: Instant, code: Close, reason: &(impl Display + ?Sized)) {
+        let told = if matches!(code, Close::Malformed) { reason.to_string() } else { String::new() };
+        self.quic.close(now, VarInt::from_u32(code as u32), told.into());
+        self.line.end(reason);
+    }
+
+    /// Hands the answers that have come to those who wait, and queued frames to their streams.
+    pub(super) fn exchange(&mut self, now: Instant, answers: &mut Answers) {
+        match self.take_events(answers).and_then(|()| self.write()) {
+            Ok(()) => {}
+            Err(malformed @ Broken::Malformed(_)) => {
+                self.line.counters.malformed_frames.add(1);
+                self.close(now, Close::Malformed, &malformed);
+            }
+            Err(broken) => self.close(now, Close::Unwanted, &broken),
+        }
+    }
+
+    fn take_events(&mut self, answers: &mut Answers) -> Result<(), Broken> {
+        while let Some(event) = self.quic.poll() {
+            match event {
+                _ if self.line.pending.is_lost() => {}
+                Event::Connected => self.open_lanes()?,
+                Event::Stream(StreamEvent::Readable { id }) => self.take_answers(id, answers)?,
+                Event::ConnectionLost { reason } => drop(self.line.end(&tls::reason(&reason))),
+                // What is unwritten is offered in each turn, so nobody needs to hear of room.
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn open_lanes(&mut self) -> Result<(), Broken> {
+        for stream in &mut self.streams {
+            stream.id = Some(self.quic.streams().open(Dir::Bi).ok_or(Broken::NotAllowed)?);
+        }
+        self.line.is_made.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn take_answers(&mut self, id: StreamId, answers: &mut Answers) -> Result<(), Broken> {
+        // The frames before a fault are whole, and count.
+        let read = self.read(id, &mut answers.frames);
+        let late = self.line.pending.answer(answers.frames.drain(..), &mut answers.told);
+        if late > 0 {
+            self.line.counters.late_answers.add(late);
+        }
+        read
+    }
+
+    fn read(&mut self, id: StreamId, frames: &mut Vec<Frame>) -> Result<(), Broken> {
+        let Some(stream) = self.streams.iter_mut().find(|stream| stream.id == Some(id)) else {
+            return Ok(());
+        };
+        let mut receiving = self.quic.recv_stream(id);
+        // When these are dropped, the node is given new room.
+        let mut chunks = receiving.read(true).map_err(|_| Broken::Ended)?;
+        loop {
+            match chunks.next(usize::MAX) {
+                Ok(Some(chunk)) => cut(&mut stream.cutter, chunk.bytes, frames)?,
+                Err(ReadError::Blocked) => return Ok(()),
+                Ok(None) | Err(ReadError::Reset(_)) => return Err(Broken::Ended),
+            }
+        }
+    }
+
+    fn write(&mut self) -> Result<(), Broken> {
+        for (lane, Stream { id, unwritten, .. }) in Lane::ALL.into_iter().zip(&mut self.streams) {
+            let Some(id) = id.filter(|_| !unwritten.is_empty()) else { continue };
+            // A stream that has taken a part only is asked again: its refusal makes it ask the node for room.
+            while !unwritten.is_empty() {
+                match self.quic.send_stream(id).write_chunks(unwritten.as_mut_slices().0) {
+                    Ok(written) => drop(unwritten.drain(..written.chunks)),
+                    Err(WriteError::Blocked) => break,
+                    Err(WriteError::Stopped(_) | WriteError::ClosedStream) => return Err(Broken::Ended),
+                }
+            }
+            self.line.set_blocked(lane, !unwritten.is_empty());
+        }
+        Ok(())
+    }
+}
+
+fn cut(cutter: &mut Cutter, chunk: Bytes, frames: &mut Vec<Frame>) -> Result<(), FrameError> {
+    let mut opened = Ok(());
+    cutter.push(chunk, |bytes| match (frame::open(bytes), &opened) {
+        (Ok(frame), Ok(())) => frames.push(frame),
+        (Err(error), Ok(())) => opened = Err(error),
+        (_, Err(_)) => {}
+    })?;
+    opened
+}

@@ -1,0 +1,218 @@
+//! The endpoint against a plain quinn server.
+
+use super::*;
+use crate::transport::pending::Lost;
+use bytes::Bytes;
+use evenkeel_wire::{HEADER_BYTES, Kind, frame};
+use quinn::udp::{RecvMeta, Transmit};
+use quinn::{RecvStream, SendStream, ServerConfig, UdpPoller};
+use rustls::RootCertStore;
+use rustls::pki_types::PrivateKeyDer;
+use std::io::{ErrorKind, IoSliceMut};
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
+use tokio::task::{JoinSet, yield_now};
+
+const NAME: &str = "other.side";
+
+/// The other side of connections.
+struct Server {
+    endpoint: quinn::Endpoint,
+    trusted: ClientConfig,
+}
+
+impl Server {
+    fn start() -> Server {
+        let made = rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap();
+        let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+        let config = ServerConfig::with_single_cert(vec![made.cert.der().clone()], key).unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add(made.cert.der().clone()).unwrap();
+        Server {
+            endpoint: quinn::Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into()).unwrap(),
+            trusted: ClientConfig::with_root_certificates(Arc::new(roots)).unwrap(),
+        }
+    }
+
+    fn dial(&self, from: &Endpoint) -> Arc<Line> {
+        from.connect(self.trusted.clone(), self.endpoint.local_addr().unwrap(), NAME)
+    }
+
+    /// Both ends of a new connection.
+    async fn connect(&self, from: &Endpoint) -> (Arc<Line>, quinn::Connection) {
+        (self.dial(from), self.endpoint.accept().await.unwrap().await.unwrap())
+    }
+
+    /// A connection on which each request is its own answer.
+    async fn echoing(&self, from: &Endpoint) -> Arc<Line> {
+        let (line, other) = self.connect(from).await;
+        tokio::spawn(async move {
+            while let Ok(lane) = other.accept_bi().await {
+                tokio::spawn(echo(lane));
+            }
+        });
+        line
+    }
+}
+
+async fn echo((mut send, mut receive): (SendStream, RecvStream)) {
+    let _ended = tokio::io::copy(&mut receive, &mut send).await;
+}
+
+fn endpoint() -> Endpoint {
+    Endpoint::bind(Arc::default()).unwrap()
+}
+
+fn request(id: u64, body: &[u8]) -> Bytes {
+    let mut bytes = [&[0; HEADER_BYTES], body].concat();
+    frame::seal(&mut bytes, Kind::Get as u16, id, 0);
+    bytes.into()
+}
+
+/// The body of the answer.
+async fn ask(line: &Arc<Line>, lane: Lane, body: &[u8]) -> Result<Vec<u8>, Lost> {
+    let waiter = line.pending.wait()?;
+    line.ready(lane).await;
+    line.send(lane, request(waiter.id(), body));
+    Ok(waiter.await?.body.to_vec())
+}
+
+fn is_ready(line: &Line, lane: Lane) -> bool {
+    pin!(line.ready(lane)).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+}
+
+/// A socket that loses what it is handed first and now and then, and has no room every third time.
+#[derive(Debug)]
+struct Poor {
+    socket: Arc<dyn AsyncUdpSocket>,
+    tries: AtomicUsize,
+}
+
+impl AsyncUdpSocket for Poor {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        self.socket.clone().create_io_poller()
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        match self.tries.fetch_add(1, Ordering::Relaxed) {
+            tries if tries % 50 == 0 => Ok(()),
+            tries if tries % 3 == 0 => Err(ErrorKind::WouldBlock.into()),
+            _ => self.socket.try_send(transmit),
+        }
+    }
+
+    fn poll_recv(
+        &self,
+        context: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        about: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        self.socket.poll_recv(context, buffers, about)
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.socket.local_addr()
+    }
+}
+
+#[tokio::test]
+async fn all_is_answered_although_datagrams_are_lost_and_the_socket_is_full() {
+    let poor = Arc::new(Poor { socket: socket().unwrap(), tries: AtomicUsize::new(0) });
+    let (server, endpoint) = (Server::start(), Endpoint::on(poor.clone(), Arc::default()).unwrap());
+    let lines = [server.echoing(&endpoint).await, server.echoing(&endpoint).await];
+    let mut requests = JoinSet::new();
+    for at in 0..100 {
+        let (line, lane, body) = (lines[at % 2].clone(), Lane::ALL[at / 2 % 2], vec![at as u8; 100 * at]);
+        requests.spawn(async move { assert_eq!(ask(&line, lane, &body).await, Ok(body)) });
+    }
+    requests.join_all().await;
+    assert!(poor.tries.load(Ordering::Relaxed) > 300, "so there were several losses");
+}
+
+#[tokio::test]
+async fn a_lane_that_is_not_read_holds_up_its_own_senders_until_it_is_read_or_lost() {
+    for is_read in [true, false] {
+        let (server, endpoint) = (Server::start(), endpoint());
+        let (line, other) = server.connect(&endpoint).await;
+        while is_ready(&line, Lane::Bulk) {
+            line.send(Lane::Bulk, request(u64::MAX, &[0; 100_000]));
+            yield_now().await;
+        }
+        tokio::spawn(echo(other.accept_bi().await.unwrap()));
+        let bulk = other.accept_bi().await.unwrap();
+        assert_eq!(ask(&line, Lane::Small, b"small").await.unwrap(), b"small");
+        assert!(!is_ready(&line, Lane::Bulk));
+        let (answer, ()) = tokio::join!(ask(&line, Lane::Bulk, b"bulk"), async {
+            if is_read { drop(tokio::spawn(echo(bulk))) } else { line.lose("given up") }
+        });
+        assert_eq!(answer, if is_read { Ok(b"bulk".to_vec()) } else { Err(Lost("given up".into())) });
+    }
+}
+
+#[tokio::test]
+async fn answers_count_that_come_before_the_end_of_their_lane() {
+    let (server, endpoint) = (Server::start(), endpoint());
+    let (line, other) = server.connect(&endpoint).await;
+    let (first, second) = (line.pending.wait().unwrap(), line.pending.wait().unwrap());
+    line.send(Lane::Small, request(first.id(), b""));
+    let (mut send, _receive) = other.accept_bi().await.unwrap();
+    send.write_all(&request(first.id(), b"last")).await.unwrap();
+    send.finish().unwrap();
+    assert_eq!(&first.await.unwrap().body[..], b"last");
+    assert_eq!(second.await.err(), Some(Lost("the node closed a QUIC stream".into())));
+    other.closed().await;
+    assert_eq!(line.counters.connections_lost.get(), 1);
+}
+
+#[tokio::test]
+async fn a_line_that_has_ended_does_not_disturb_the_one_in_its_place() {
+    let (server, endpoint) = (Server::start(), endpoint());
+    let old = server.echoing(&endpoint).await;
+    old.lose("given up");
+    // The task lets go of it when the other side has had time to hear of it.
+    while Arc::strong_count(&old) > 1 {
+        yield_now().await;
+    }
+    let new = server.echoing(&endpoint).await;
+    assert_eq!(old.handle.get(), new.handle.get());
+    old.send(Lane::Small, Bytes::from_static(&[0xAB; HEADER_BYTES]));
+    endpoint.orders.give(Order::Close(old));
+    assert_eq!(ask(&new, Lane::Small, b"new").await.unwrap(), b"new");
+}
+
+#[tokio::test]
+async fn a_handshake_that_fails_tells_why_and_is_no_lost_connection() {
+    let (server, stranger, endpoint) = (Server::start(), Server::start(), endpoint());
+    let line = endpoint.connect(stranger.trusted.clone(), server.endpoint.local_addr().unwrap(), NAME);
+    let accepting = async { server.endpoint.accept().await.unwrap().await.unwrap_err() };
+    let (answer, _) = tokio::join!(ask(&line, Lane::Small, b""), accepting);
+    assert!(answer.as_ref().unwrap_err().0.contains("certificate"), "{answer:?}");
+    assert_eq!(line.counters.connections_lost.get(), 0);
+}
+
+#[tokio::test]
+async fn a_closed_endpoint_tells_the_other_side_and_makes_no_more_connections() {
+    let (server, endpoint) = (Server::start(), endpoint());
+    let (line, other) = server.connect(&endpoint).await;
+    endpoint.close();
+    let closed = Err(Lost(CLOSED.into()));
+    assert_eq!(ask(&line, Lane::Small, b"").await, closed);
+    assert_eq!(ask(&server.dial(&endpoint), Lane::Small, b"").await, closed);
+    assert!(matches!(other.closed().await, quinn::ConnectionError::ApplicationClosed(_)));
+    endpoint.closed().await;
+}
+
+#[test]
+fn nobody_waits_for_a_runtime_that_has_ended() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (_endpoint, lines) = runtime.block_on(async {
+        let (server, endpoint) = (Server::start(), endpoint());
+        let lines = [server.echoing(&endpoint).await, server.dial(&endpoint)];
+        (endpoint, lines)
+    });
+    drop(runtime);
+    for line in lines {
+        assert_eq!(line.pending.wait().err(), Some(Lost("the client's runtime has shut down".into())));
+    }
+}

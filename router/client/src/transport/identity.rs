@@ -1,0 +1,136 @@
+//! How clients prove themselves and whom they trust, which may change while they run.
+
+use crate::file::{ClientFileError, TlsFiles, read};
+use crate::tls::{TlsError, client_config};
+use crate::transport::pending::lock;
+use arc_swap::ArcSwap;
+use std::fmt;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+/// The TLS configuration of clients. Each connection is made with the newest one; those that are open go on. Clones are
+/// one and the same.
+#[derive(Clone)]
+pub struct ClientTls(Arc<Source>);
+
+struct Source {
+    newest: ArcSwap<rustls::ClientConfig>,
+    watched: Option<Watched>,
+}
+
+/// Files that are read again for each new connection.
+struct Watched {
+    files: TlsFiles,
+    seen: Mutex<Contents>,
+}
+
+/// What the files hold: authority, certificate and key.
+#[derive(PartialEq, Eq)]
+struct Contents([Vec<u8>; 3]);
+
+impl Contents {
+    fn read(files: &TlsFiles) -> Result<Contents, ClientFileError> {
+        Ok(Contents([read(&files.ca)?, read(&files.certificate)?, read(&files.key)?]))
+    }
+
+    fn config(&self) -> Result<Arc<rustls::ClientConfig>, TlsError> {
+        let Contents([ca, certificate, key]) = self;
+        client_config(ca, certificate, key)
+    }
+}
+
+impl From<Arc<rustls::ClientConfig>> for ClientTls {
+    fn from(config: Arc<rustls::ClientConfig>) -> ClientTls {
+        ClientTls(Arc::new(Source { newest: ArcSwap::new(config), watched: None }))
+    }
+}
+
+impl ClientTls {
+    /// Reads certificates and key from files, which `named_in` names. When they are replaced, new connections use what
+    /// they hold then.
+    ///
+    /// # Errors
+    /// A file that cannot be read; or files that cannot be used, by the path of `named_in`.
+    pub fn from_files(files: TlsFiles, named_in: &Path) -> Result<ClientTls, ClientFileError> {
+        let contents = Contents::read(&files)?;
+        let unusable = |source| ClientFileError::Tls { path: named_in.to_owned(), source };
+        let newest = ArcSwap::new(contents.config().map_err(unusable)?);
+        let watched = Some(Watched { files, seen: Mutex::new(contents) });
+        Ok(ClientTls(Arc::new(Source { newest, watched })))
+    }
+
+    /// From now on connections are made with this configuration.
+    pub fn renew(&self, config: Arc<rustls::ClientConfig>) {
+        self.0.newest.store(config);
+    }
+
+    /// The configuration for a new connection.
+    pub(crate) fn get(&self) -> Arc<rustls::ClientConfig> {
+        if let Some(watched) = &self.0.watched {
+            // To read three small files takes far less time than the handshake that follows.
+            watched.look(&self.0.newest);
+        }
+        self.0.newest.load_full()
+    }
+}
+
+impl Watched {
+    /// Takes up what the files hold, if it is new and fits.
+    fn look(&self, newest: &ArcSwap<rustls::ClientConfig>) {
+        // Taken first: otherwise somebody who has read earlier could put older contents in the place of newer ones.
+        let mut seen = lock(&self.seen);
+        // A file that is being replaced may be missing for a moment.
+        let Ok(found) = Contents::read(&self.files) else { return };
+        if *seen == found {
+            return;
+        }
+        let file = self.files.certificate.display();
+        match found.config() {
+            Ok(config) => {
+                newest.store(config);
+                tracing::info!(%file, "renewed certificates are in use");
+            }
+            Err(error) => tracing::warn!(%file, "cannot load the renewed certificates: {error}"),
+        }
+        *seen = found;
+    }
+}
+
+impl fmt::Debug for ClientTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The rest is secret, or long.
+        let files = self.0.watched.as_ref().map(|watched| &watched.files);
+        f.debug_struct("ClientTls").field("files", &files).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::PathBuf;
+
+    #[test]
+    fn renewed_files_count_for_the_next_connection_and_those_that_do_not_fit_never() {
+        let directory = tempfile::tempdir().unwrap();
+        let of = |name| directory.path().join(name);
+        let files = TlsFiles { ca: of("ca.pem"), certificate: of("client.pem"), key: of("client.key") };
+        let write = |file: &PathBuf, text: String| std::fs::write(file, text).unwrap();
+        let renew = || {
+            let made = rcgen::generate_simple_self_signed(vec!["client.evenkeel".to_owned()]).unwrap();
+            write(&files.ca, made.cert.pem());
+            write(&files.certificate, made.cert.pem());
+            made.signing_key.serialize_pem()
+        };
+        write(&files.key, renew());
+        let tls = ClientTls::from_files(files.clone(), Path::new("client.toml")).unwrap();
+        let first = tls.get();
+        assert!(Arc::ptr_eq(&first, &tls.get()));
+        let key = renew();
+        assert!(Arc::ptr_eq(&first, &tls.get()), "the key belongs to the former certificate");
+        write(&files.key, key);
+        let second = tls.clone().get();
+        assert!(!Arc::ptr_eq(&first, &second));
+        std::fs::remove_file(&files.certificate).unwrap();
+        assert!(Arc::ptr_eq(&second, &tls.get()));
+    }
+}

@@ -1,0 +1,188 @@
+//! One link for each shard: its connection is made when first wanted, and made again after a loss. Metadata servers that are
+//! no nodes have such links, too; whoever asks them keeps those.
+//!
+//! The first task that needs a missing connection starts making it, and all who need it wait for the
+//! same result. This runs as a task of its own, so it goes on if those who wait give up.
+
+use crate::limits::SUSPICION;
+use crate::tls::{METADATA_SERVER_NAME, SERVER_NAME};
+use crate::transport::connection::{ConnectFailure, Connection, Dialer};
+use crate::transport::pending::lock;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use evenkeel_caller::Target;
+use evenkeel_model::Place;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+type Made = Option<Result<Arc<Connection>, ConnectFailure>>;
+type LinkTable = HashMap<Place, Arc<Link>>;
+
+/// The links of a client.
+pub(crate) struct Links {
+    dialer: Arc<Dialer>,
+    runtime: Handle,
+    table: ArcSwap<LinkTable>,
+}
+
+/// The way to one shard.
+pub(crate) struct Link {
+    target: Target,
+    /// The name that the certificate there has to carry.
+    name: &'static str,
+    dialer: Arc<Dialer>,
+    runtime: Handle,
+    connection: ArcSwapOption<Connection>,
+    /// Until when other shards are asked before this one, in microseconds of the dialer's clock.
+    suspected_until_us: AtomicU64,
+    making: Mutex<Option<watch::Receiver<Made>>>,
+}
+
+impl Links {
+    /// No links yet; connections will run on the current tokio runtime.
+    pub(crate) fn new(dialer: Arc<Dialer>) -> Links {
+        Links { dialer, runtime: Handle::current(), table: ArcSwap::default() }
+    }
+
+    pub(crate) fn dialer(&self) -> &Dialer {
+        &self.dialer
+    }
+
+    /// Runs a task beside the connections.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(task);
+    }
+
+    /// The link to a core. One that is up leads there, by whatever address it was made.
+    pub(crate) fn link(&self, target: &Target) -> Arc<Link> {
+        let is_right = |link: &&Arc<Link>| link.target.address == target.address || link.is_up();
+        if let Some(link) = self.table.load().get(&target.place).filter(is_right) {
+            return link.clone();
+        }
+        self.insert(target, None)
+    }
+
+    /// A link to a metadata server that is no node. It greets as shard 0 of node 0, which does not exist.
+    pub(crate) fn apart(&self, address: &str) -> Arc<Link> {
+        let target = Target { place: Place::default(), address: address.into(), zone: "".into() };
+        self.unlisted(target, METADATA_SERVER_NAME, None)
+    }
+
+    fn unlisted(&self, target: Target, name: &'static str, connection: Option<Arc<Connection>>) -> Arc<Link> {
+        Arc::new(Link {
+            target,
+            name,
+            dialer: self.dialer.clone(),
+            runtime: self.runtime.clone(),
+            connection: ArcSwapOption::new(connection),
+            suspected_until_us: AtomicU64::new(0),
+            making: Mutex::default(),
+        })
+    }
+
+    /// Keeps a connection that was made without a link.
+    pub(crate) fn adopt(&self, target: &Target, connection: Connection) {
+        self.insert(target, Some(Arc::new(connection)));
+    }
+
+    fn insert(&self, target: &Target, connection: Option<Arc<Connection>>) -> Arc<Link> {
+        let made = self.unlisted(target.clone(), SERVER_NAME, connection);
+        let mut kept = made.clone();
+        self.table.rcu(|table| {
+            let mut table = LinkTable::clone(table);
+            // Someone else may have made the same link in the meantime.
+            let is_right =
+                |link: &&Arc<Link>| link.is_up() || link.target.address == target.address && !made.is_up();
+            match table.get(&target.place).filter(is_right) {
+                Some(link) => kept = link.clone(),
+                None => {
+                    kept = made.clone();
+                    table.insert(target.place, made.clone());
+                }
+            }
+            table
+        });
+        kept
+    }
+}
+
+impl Link {
+    /// The connection, if there is one.
+    pub(crate) fn up(&self) -> Option<Arc<Connection>> {
+        self.connection.load_full().filter(|connection| !connection.is_lost())
+    }
+
+    /// Whether there is a connection.
+    pub(crate) fn is_up(&self) -> bool {
+        self.up().is_some()
+    }
+
+    /// The shard that it leads to.
+    pub(crate) fn target(&self) -> &Target {
+        &self.target
+    }
+
+    /// The shard did not answer: for a while others are asked before it.
+    pub(crate) fn suspect(&self) {
+        let until = self.dialer.clock_us().saturating_add(SUSPICION.as_micros() as u64);
+        self.suspected_until_us.store(until, Ordering::Relaxed);
+    }
+
+    /// Whether the shard did not answer lately, and no connection to it has been made since.
+    pub(crate) fn is_suspected(&self) -> bool {
+        let until = self.suspected_until_us.load(Ordering::Relaxed);
+        until > 0 && until > self.dialer.clock_us() && !self.is_up()
+    }
+
+    /// The connection, made if need be.
+    pub(crate) async fn connection(self: &Arc<Link>) -> Result<Arc<Connection>, ConnectFailure> {
+        if let Some(connection) = self.up() {
+            return Ok(connection);
+        }
+        let mut made = {
+            let mut making = lock(&self.making);
+            if let Some(connection) = self.up() {
+                return Ok(connection);
+            }
+            match &*making {
+                Some(made) => made.clone(),
+                None => {
+                    let (sender, made) = watch::channel(None);
+                    *making = Some(made.clone());
+                    self.runtime.spawn(self.clone().make(sender));
+                    made
+                }
+            }
+        };
+        match made.wait_for(Option::is_some).await {
+            Ok(result) => result.clone().expect("waited for"),
+            Err(_) => Err(ConnectFailure("the client's runtime has shut down".into())),
+        }
+    }
+
+    async fn make(self: Arc<Link>, result: watch::Sender<Made>) {
+        let dialed = self.dialer.dial_as(&self.target.address, self.name).await.and_then(|connection| {
+            let Place { node, shard } = connection.greeting().place;
+            if connection.greeting().place == self.target.place {
+                return Ok(Arc::new(connection));
+            }
+            let address = &self.target.address;
+            Err(ConnectFailure(format!("{address} is used by node {node}, shard {shard}").into()))
+        });
+        let described = dialed.map_err(|failure| {
+            let Target { place: Place { node, shard }, address, .. } = &self.target;
+            ConnectFailure(match self.name {
+                METADATA_SERVER_NAME => format!("the metadata server at {address}: {failure}").into(),
+                _ => format!("node {node}, shard {shard} at {address}: {failure}").into(),
+            })
+        });
+        if let Ok(connection) = &described {
+            self.connection.store(Some(connection.clone()));
+            self.suspected_until_us.store(0, Ordering::Relaxed);
+        }
+        *lock(&self.making) = None;
+        result.send_replace(Some(described));
+    }
+}

@@ -1,0 +1,124 @@
+//! Users of the API, as programs follow them that verify requests.
+
+use evenkeel_client::Client;
+use evenkeel_client::testing::Cluster;
+use evenkeel_model::Slot;
+use evenkeel_model::catalogue::{AccessKeyRow, Rights, UserRow, user_key};
+use evenkeel_wire::frame::OWNERS_TOLD_FROM;
+use evenkeel_wire::message::{CompareMaps, MapsCompared};
+use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Makes a user with these rights, or changes them.
+fn put(cluster: &Cluster, name: &str, rights: &str) {
+    let key = AccessKeyRow { id: format!("key of {name}"), sealed_secret: vec![1], created_ms: 0 };
+    let row = UserRow { rights: Rights::parse([rights]).unwrap(), ..UserRow::new(name, key) };
+    cluster.change(|data| data.write_row(user_key(name), &row.to_attributes()));
+}
+
+/// A client that follows users.
+async fn follower(cluster: &Cluster) -> Client {
+    let mut config = cluster.config();
+    config.follow_users = true;
+    Client::connect(config).await.unwrap()
+}
+
+/// Lets other tasks run until a condition holds.
+async fn until(is_so: impl Fn() -> bool) {
+    let reached = async {
+        while !is_so() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), reached).await.expect("it becomes so");
+}
+
+#[tokio::test]
+async fn users_are_followed_in_clusters_of_this_version_and_of_the_one_before() {
+    for version in [OWNERS_TOLD_FROM, OWNERS_TOLD_FROM - 1] {
+        let cluster = Cluster::with_nodes(1);
+        cluster.data().version = version;
+        put(&cluster, "ann", "read");
+        let client = follower(&cluster).await;
+        let rights = |name: &str| client.known_user(name).map(|user| Rights::clone(&user.rights));
+        assert_eq!(rights("ann"), Rights::parse(["read"]).ok());
+
+        put(&cluster, "bob", "write");
+        until(|| rights("bob").is_some()).await;
+        put(&cluster, "ann", "all");
+        until(|| rights("ann") == Some(Rights::All)).await;
+        cluster.change(|data| data.remove_row(&user_key("ann")));
+        until(|| rights("ann").is_none()).await;
+        assert_eq!(client.access_key("key of ann").await, Ok(None));
+        assert_eq!(client.some_access_key().map(|(id, _)| id).as_deref(), Some("key of bob"));
+        // Nobody has to wait for somebody who was made a moment ago.
+        put(&cluster, "cid", "read");
+        assert!(client.access_key("key of cid").await.unwrap().is_some(), "{version}");
+    }
+}
+
+#[tokio::test]
+async fn all_who_miss_a_user_at_the_same_time_share_a_question() {
+    let (cluster, asked) = (Cluster::with_nodes(1), Arc::new(AtomicUsize::new(0)));
+    let count = asked.clone();
+    cluster.intercept(move |request| {
+        let is_at_once = || !decode::<CompareMaps>(request.frame()).unwrap().waits;
+        if request.kind() == Some(Kind::CompareMaps) && is_at_once() {
+            count.fetch_add(1, Ordering::Relaxed);
+        }
+        Some(request)
+    });
+    let client = follower(&cluster).await;
+    let before = asked.load(Ordering::Relaxed);
+    let mut strangers = JoinSet::new();
+    for _ in 0..500 {
+        let client = client.clone();
+        strangers.spawn(async move { client.access_key("key of a stranger").await });
+    }
+    assert!(strangers.join_all().await.into_iter().all(|known| known == Ok(None)));
+    let questions = asked.load(Ordering::Relaxed) - before;
+    assert!((1..=2).contains(&questions), "{questions} questions");
+}
+
+#[tokio::test]
+async fn a_client_that_follows_users_waits_until_somebody_knows_all_of_them() {
+    let (cluster, refused) = (Cluster::with_nodes(1), AtomicUsize::new(0));
+    put(&cluster, "ann", "read");
+    cluster.intercept(move |request| {
+        if request.kind() != Some(Kind::CompareMaps) || refused.fetch_add(1, Ordering::Relaxed) >= 3 {
+            return Some(request);
+        }
+        request.send(request.reply(&Refusal::new(RefusalCode::Overloaded, "it has just started")));
+        None
+    });
+    assert!(follower(&cluster).await.known_user("ann").is_some());
+}
+
+#[tokio::test]
+async fn a_user_who_was_made_just_now_is_known_even_if_all_maps_are_behind() {
+    let (cluster, behind) = (Cluster::with_nodes(1), Arc::new(AtomicUsize::new(0)));
+    let left = behind.clone();
+    cluster.intercept(move |request| {
+        if request.kind() != Some(Kind::CompareMaps) {
+            return Some(request);
+        }
+        if decode::<CompareMaps>(request.frame()).unwrap().waits {
+            // Nobody tells the client of its own accord.
+            return None;
+        }
+        if left.load(Ordering::Relaxed) == 0 {
+            return Some(request);
+        }
+        left.fetch_sub(1, Ordering::Relaxed);
+        request.send(request.reply(&MapsCompared { slot: Slot(1), ..MapsCompared::default() }));
+        None
+    });
+    let client = follower(&cluster).await;
+    behind.store(3, Ordering::Relaxed);
+    put(&cluster, "ann", "read");
+    assert!(client.access_key("key of ann").await.unwrap().is_some());
+    assert_eq!(behind.load(Ordering::Relaxed), 0);
+}
