@@ -1,23 +1,59 @@
-//! The decisions about an outgoing request: where it goes, and what happens when it fails.
+//! The request logic of a client: routing, retries, hedging and transaction coordination.
 //!
-//! [`RouteCache`] remembers where partitions are. [`Call`] turns the outcome of each attempt into a decision.
-//! [`Transaction`] has the steps of those that need several partitions.
-//! [`RetryBudget`] keeps all calls of a client together from multiplying load when the cluster is in trouble.
+//! [`Caller`] runs requests over a [`Transport`], which supplies connections, time and randomness. The native client
+//! implements it with QUIC and tokio, the simulator with virtual time and a seed, so both run the same code.
 //!
-//! Nothing here does IO, reads a clock or draws a random number: time and randomness are arguments,
-//! so the same decisions can be taken in a simulation.
+//! The decisions are plain state machines: [`RouteCache`] locates partitions, [`Call`] decides what follows a failed
+//! attempt, [`RetryBudget`] limits the retries of all requests together, and [`Transaction`] orders two-phase commit.
 
+mod attempt;
 mod budget;
 mod cache;
 mod call;
+mod coordinator;
+mod error;
+mod hedge;
+mod item;
+mod join;
+pub mod mistakes;
+mod operations;
 mod replicas;
+mod request;
+mod resolver;
+mod retry;
 mod ring;
 mod route;
+mod statistics;
+mod tokens;
 mod transaction;
+mod transport;
 
+pub use attempt::{Failure, Hint, leader, refusal};
 pub use budget::{BudgetPolicy, RetryBudget};
 pub use cache::{Answered, RouteCache};
 pub use call::{Call, Decision, Effect, GiveUp, Outcome, RetryPolicy};
+pub use coordinator::{
+    Backoff, GotTogether, Transact, TransactKind, TransactName, TransactReason, Transacted, TransactionHost,
+    check_actions, check_items, delete_ledger_row, transact,
+};
+pub use error::{Blame, Error, Quota, SeedFailure};
+pub use hedge::{HedgePolicy, Hedging};
+pub use item::{ItemFault, NUMBER, StoredItem, stored};
+pub use join::join_all;
+pub use operations::{Change, Consistency, GetItem, WriteItem, Written};
 pub use replicas::{Replicas, Target};
+pub use request::{Destination, LaneChoice, Options, Request};
+pub use resolver::PrefetchedRoute;
+pub use retry::{Caller, CallerState};
 pub use route::Route;
+pub use statistics::{ClientStatistics, Counters};
+pub use tokens::Tokens;
 pub use transaction::{Heard, Step, Transaction, Verdict};
+pub use transport::{LookupMode, Transport};
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Locks a mutex whose content stays consistent if a holder panics.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -2,6 +2,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod availability;
+pub(crate) mod control;
 pub(crate) mod data_loss;
 pub(crate) mod heat;
 pub(crate) mod listing;

@@ -19,16 +19,15 @@
 //! Several threads may wait at once.
 
 use crate::api::items::ItemStream;
-use crate::api::page::StoredItem;
+use crate::client::ConnectError;
 use crate::config::ClientConfig;
-use crate::error::{ConnectError, Error};
+use evenkeel_caller::{Error, StoredItem};
 use std::convert::Infallible;
-use std::io;
 use std::ops::Deref;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::sleep;

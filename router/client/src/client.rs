@@ -2,25 +2,23 @@
 
 use crate::admin::user_cache::{Mirror, run_asker, run_follower};
 use crate::api::streams::FeedShard;
-use crate::api::table_lookup::Opened;
 use crate::config::ClientConfig;
-use crate::error::{ConnectError, Error};
+use crate::file::ClientFileError;
 use crate::limits::{CATALOGUE_READ_TIMEOUT, TIMEOUT_MAX};
-use crate::routing::call::{Manner, random};
 use crate::routing::catalogue::Holders;
 use crate::routing::fan_out_cache::Heard;
-use crate::routing::hedge::Hedging;
 use crate::routing::lookups::Lookups;
 use crate::routing::metadata_servers::run_finder;
-use crate::routing::tokens::Tokens;
 use crate::telemetry::availability::{Felt, run_teller};
 use crate::telemetry::latency::{OperationLatencies, Timing};
-use crate::telemetry::statistics::{ClientStatistics, Counters};
 use crate::telemetry::trace::Trace;
 use crate::transport::connection::{Dialer, quic_config};
 use crate::transport::endpoint::Endpoint;
 use crate::transport::links::Links;
-use evenkeel_caller::RetryBudget;
+use evenkeel_caller::{
+    Caller, CallerState, ClientStatistics, Counters, Error, Hedging, Options, PrefetchedRoute, Request,
+    RetryBudget, Tokens,
+};
 use std::path::Path;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -43,9 +41,20 @@ pub struct Client {
     /// How long operations may take, if not as long as the configuration says.
     patience: Option<Patience>,
     /// What was looked up for the next request.
-    pub(crate) opened: Option<Arc<Opened>>,
+    pub(crate) prefetched: Option<Arc<PrefetchedRoute>>,
     /// Whether metadata servers must be sure of the tables that they tell.
     pub(crate) is_sure: bool,
+}
+
+/// Why [`Client::from_file`] has made no client.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// The file, or one that it names, cannot be used.
+    #[error(transparent)]
+    File(#[from] ClientFileError),
+    /// The cluster cannot be used.
+    #[error(transparent)]
+    Cluster(#[from] Error),
 }
 
 /// How long operations may take.
@@ -76,14 +85,10 @@ pub(crate) struct Inner {
     /// For [`Client::catalogue_version`].
     pub(crate) tables_as_of: AtomicU64,
     pub(crate) mirror: Mirror,
-    pub(crate) counters: Arc<Counters>,
+    pub(crate) state: CallerState,
     pub(crate) timing: Timing,
-    pub(crate) hedging: Option<Mutex<Hedging>>,
-    pub(crate) budget: Mutex<RetryBudget>,
     pub(crate) started: Instant,
-    pub(crate) closed: AtomicBool,
     pub(crate) under_way: UnderWay,
-    pub(crate) tokens: Tokens,
     pub(crate) felt: Option<Felt>,
 }
 
@@ -119,14 +124,18 @@ impl Client {
             counts: Heard::default(),
             tables_as_of: AtomicU64::new(0),
             mirror: Mirror::new(),
-            counters,
+            state: CallerState {
+                retry: config.retry,
+                budget: Mutex::new(RetryBudget::new(config.retry_budget, 0)),
+                zone: config.zone.clone(),
+                hedging,
+                tokens: Tokens::new(u128::from(random()) << 64 | u128::from(random())),
+                counters,
+                closed: AtomicBool::new(false),
+            },
             timing: Timing::new(),
-            hedging,
-            budget: Mutex::new(RetryBudget::new(config.retry_budget, 0)),
             started: Instant::now(),
-            closed: AtomicBool::new(false),
             under_way: UnderWay::default(),
-            tokens: Tokens::new(u128::from(random()) << 64 | u128::from(random())),
             felt: Felt::new(&config),
             config,
         });
@@ -148,7 +157,7 @@ impl Client {
     }
 
     fn of(owner: Arc<Owner>) -> Client {
-        Client { owner, trace: None, patience: None, opened: None, is_sure: false }
+        Client { owner, trace: None, patience: None, prefetched: None, is_sure: false }
     }
 
     /// Finds the client again, as long as one of its clones is there.
@@ -192,14 +201,14 @@ impl Client {
     }
 
     /// How a request that begins now is to be carried out.
-    pub(crate) fn manner(&self) -> Manner<'_> {
-        let (trace, opened) = (self.trace.as_deref(), self.opened.as_deref());
-        Manner { deadline: self.deadline(), trace, opened }
+    pub(crate) fn options(&self) -> Options<'_, Inner> {
+        let (trace, prefetched) = (self.trace.as_deref(), self.prefetched.as_deref());
+        Options { deadline: self.deadline(), trace, prefetched }
     }
 
     /// What the client has done so far.
     pub fn statistics(&self) -> ClientStatistics {
-        self.inner().counters.snapshot()
+        self.inner().state.counters.snapshot()
     }
 
     /// How long operations on items have taken so far, by kind; kinds that there were none of are left out.
@@ -224,12 +233,22 @@ impl Client {
         self.inner().links.dialer().endpoint().closed().await;
     }
 
+    pub(crate) fn caller(&self) -> Caller<'_, Inner> {
+        Caller(self.inner())
+    }
+
     pub(crate) fn inner(&self) -> &Inner {
         &self.owner.inner
     }
 }
 
 impl Inner {
+    /// Runs an operation that consists of one untraced request.
+    pub(crate) async fn call<Q: Request>(&self, request: &Q, deadline: Instant) -> Result<Q::Answer, Error> {
+        let _begun = self.under_way.begin()?;
+        Caller(self).call(request, Options::until(deadline)).await
+    }
+
     /// Finds the cluster and its metadata servers.
     async fn begin(&self) -> Result<(), Error> {
         // Seeds that do not answer may take longer than a row does.
@@ -240,7 +259,7 @@ impl Inner {
     }
 
     fn close(&self) {
-        self.closed.store(true, Ordering::Relaxed);
+        self.state.closed.store(true, Ordering::Relaxed);
         self.mirror.close();
         self.links.dialer().endpoint().close();
     }
@@ -312,4 +331,9 @@ pub(crate) fn dialer(config: &ClientConfig, counters: Arc<Counters>) -> Result<D
     let endpoint = Endpoint::bind(counters.clone())
         .map_err(|error| Error::Unavailable { message: format!("cannot open a UDP socket: {error}") })?;
     Ok(Dialer::new(endpoint, config.tls.clone(), config.cluster, random(), counters))
+}
+
+/// Random bits for jitter and ids; not for secrets.
+pub(crate) fn random() -> u64 {
+    getrandom::u64().unwrap_or(0)
 }

@@ -1,9 +1,8 @@
 //! The configuration of a client, set by its application.
 
 use crate::limits::{CACHED_ROUTES_DEFAULT, TIMEOUT_DEFAULT};
-use crate::routing::hedge::HedgePolicy;
 use crate::transport::identity::ClientTls;
-use evenkeel_caller::{BudgetPolicy, RetryPolicy};
+use evenkeel_caller::{BudgetPolicy, HedgePolicy, RetryPolicy};
 use evenkeel_model::ClusterId;
 use std::time::Duration;
 

@@ -7,10 +7,10 @@ pub use evenkeel_wire::message::{
 };
 pub use probe::{ProbedNode, probe};
 
+use crate::admin::control::{Control, control_requests};
 use crate::admin::partitions::{PartitionDescription, ReplicaDescription};
-use crate::admin::tables::control_requests;
 use crate::client::Client;
-use crate::error::Error;
+use evenkeel_caller::Error;
 use evenkeel_model::{PartitionId, Place, Slot};
 use evenkeel_wire::decode;
 use evenkeel_wire::message::DescribeHealth;
@@ -28,7 +28,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// # Errors
 /// Those of reads.
 pub async fn describe(client: &Client) -> Result<ClusterHealth, Error> {
-    let mut health = match client.inner().call(&DescribeHealth {}, client.deadline()).await {
+    let mut health = match client.inner().call(&Control(&DescribeHealth {}), client.deadline()).await {
         // The catalogue's leader does not know the request.
         Err(Error::Internal { .. }) => ClusterHealth {
             state: client.cluster_state().await?,

@@ -46,7 +46,6 @@ mod api;
 pub mod blocking;
 mod client;
 mod config;
-mod error;
 mod file;
 #[doc(hidden)]
 pub mod health;
@@ -73,7 +72,7 @@ pub use admin::tables::{CreateTable, TableChange};
 pub use admin::users::{KnownKey, KnownUser, NewAccessKey, UserAction, UserSettings};
 pub use admin::versions::{Adoption, NodeVersions};
 pub use api::attributes::{PageKey, Query, ResultPage, SortCondition};
-pub use api::encoded::{Attempt, Change, Consistency, RangeRequest, Terms, Written};
+pub use api::encoded::{Attempt, RangeRequest, Terms};
 pub use api::indexes::DutiesChange;
 pub use api::items::{
     AttributePath, AttributeSize, Batch, BatchFailure, Binary, Condition, Decimal, GetItem, GetItems, Index,
@@ -81,15 +80,17 @@ pub use api::items::{
     Transaction, TransactionFailure, UpdateItem, WriteItem, attribute,
 };
 pub use api::lanes::{Ended, Lanes};
-pub use api::page::{ItemPage, StoredItem};
+pub use api::page::ItemPage;
 pub use api::streams::{FeedPage, FeedShard};
 pub use api::table_lookup::KeyHint;
-pub use api::transactions::{GotTogether, Transact, TransactKind, TransactName, TransactReason, Transacted};
-pub use client::Client;
+pub use client::{Client, ConnectError};
 pub use config::ClientConfig;
-pub use error::{Blame, ConnectError, Error, Quota, SeedFailure};
 pub use evenkeel_availability::{EventKind, EventRow, Tally, Teller, TellerKind, Window, WindowRow, Windows};
-pub use evenkeel_caller::{BudgetPolicy, RetryPolicy};
+pub use evenkeel_caller::{
+    Blame, BudgetPolicy, Change, ClientStatistics, Consistency, Error, GotTogether, HedgePolicy, Quota,
+    RetryPolicy, SeedFailure, StoredItem, Transact, TransactKind, TransactName, TransactReason, Transacted,
+    Written,
+};
 pub use evenkeel_expression as expression;
 pub use evenkeel_model as model;
 pub use evenkeel_model::catalogue::{TableRow, TableStatus, Throughput};
@@ -107,8 +108,6 @@ pub use evenkeel_wire::message::{
     StreamChange, TakeShares, TracePart, TraceStep, Versions, Whereabouts, WriteToken,
 };
 pub use file::{ClientFile, ClientFileError, TlsFiles};
-pub use routing::hedge::HedgePolicy;
 pub use telemetry::latency::OperationLatencies;
-pub use telemetry::statistics::ClientStatistics;
 pub use telemetry::trace::{FoundTrace, Trace};
 pub use transport::identity::ClientTls;

@@ -1,7 +1,6 @@
 //! Every limit of the client, with its unit, and the relations between them.
 
-use evenkeel_model::limits::{PAGE_BYTES_MAX, STORED_ITEM_BYTES_MAX};
-use evenkeel_wire::BODY_BYTES_MAX;
+use evenkeel_model::limits::PAGE_BYTES_MAX;
 use std::time::Duration;
 
 /// How long an operation may take, retries included, unless the configuration says otherwise.
@@ -106,13 +105,10 @@ pub const SHARES_PATIENCE: Duration = Duration::from_secs(2);
 pub const PAGE_ITEMS_MAX: u32 = u32::MAX;
 /// Most data of one page, by DynamoDB's item sizes.
 pub const RANGE_BYTES_MAX: u32 = PAGE_BYTES_MAX as u32;
-/// Most bytes of items, keys and expressions in one request. The rest of a frame is for its other fields.
-pub(crate) const PAYLOAD_BYTES_MAX: usize = BODY_BYTES_MAX - 64 * 1024;
 
 const _: () = assert!(PAGE_BYTES_MAX <= u32::MAX as usize);
 const _: () = assert!(TIMEOUT_DEFAULT.as_secs() <= TIMEOUT_MAX.as_secs());
 const _: () = assert!(PARTITIONS_ASKED_MAX < REQUESTS_IN_FLIGHT_MAX, "other requests go on meanwhile");
-const _: () = assert!(STORED_ITEM_BYTES_MAX <= PAYLOAD_BYTES_MAX, "every item fits in a frame");
 // Two keep-alives may be lost before a living node is given up.
 const _: () = assert!(KEEP_ALIVE.as_millis() * 3 < IDLE_TIMEOUT_MS as u128);
 const _: () = assert!(CONNECT_PATIENCE.as_millis() < CONNECT_TIMEOUT.as_millis());

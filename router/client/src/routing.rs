@@ -1,16 +1,10 @@
 //! Discovery of the cluster, its catalogue, its metadata servers and the partition of a key.
 
-pub(crate) mod attempt;
-pub(crate) mod call;
 pub(crate) mod catalogue;
 pub(crate) mod fan_out;
 pub(crate) mod fan_out_cache;
-pub(crate) mod groups;
-pub(crate) mod hedge;
 pub(crate) mod legacy;
 pub(crate) mod lookups;
 pub(crate) mod metadata_servers;
-pub(crate) mod resolver;
 pub(crate) mod router_seed;
 pub(crate) mod seeds;
-pub(crate) mod tokens;

@@ -2,5 +2,4 @@
 
 pub(crate) mod availability;
 pub(crate) mod latency;
-pub(crate) mod statistics;
 pub(crate) mod trace;

@@ -1,7 +1,9 @@
 //! QUIC connections to shards, and the requests in flight on them.
 
+mod adapter;
 pub(crate) mod connection;
 pub(crate) mod endpoint;
+pub(crate) mod exchange;
 pub(crate) mod identity;
 pub(crate) mod links;
 pub(crate) mod pending;

@@ -1,11 +1,11 @@
 //! Archives of a cluster: tables that can be restored, cuts through them, and tables that are made of what is there.
 
-use crate::admin::tables::{CreateTable, answered_row, control_requests, table_row};
+use crate::admin::control::{Control, control_requests};
+use crate::admin::tables::{CreateTable, answered_row, table_row};
 use crate::api::table_lookup::name_of;
 use crate::client::Client;
-use crate::error::Error;
 use bytes::Bytes;
-use evenkeel_caller::Target;
+use evenkeel_caller::{Error, Target};
 use evenkeel_model::catalogue::{Restored, SettingsChange, TableRow};
 use evenkeel_model::{Part, PartitionId, Place, Timestamp};
 use evenkeel_wire::message::{self, AskArchive, CompareReference};
@@ -63,7 +63,7 @@ impl Client {
     /// from a cluster without an archive.
     pub async fn recovery(&self, table: &str, change: Option<RecoveryChange>) -> Result<Recovery, Error> {
         let request = message::ChangeRecovery { table: name_of(table).to_owned(), change };
-        self.inner().call(&request, self.deadline()).await
+        self.inner().call(&Control(&request), self.deadline()).await
     }
 
     /// Has the archive take everything that a table held at a time, or holds now; tells where that is. As long as the
@@ -75,7 +75,7 @@ impl Client {
         let request = message::CutTable { table: name_of(table).to_owned(), time };
         let deadline = self.deadline();
         let cut = loop {
-            match self.inner().call(&request, deadline).await {
+            match self.inner().call(&Control(&request), deadline).await {
                 // The next attempt goes on from there.
                 Err(Error::Overloaded { .. }) if Instant::now() + CUT_AGAIN_AFTER < deadline => {
                     sleep(CUT_AGAIN_AFTER).await;
@@ -95,7 +95,7 @@ impl Client {
         let RestoreTable { table, settings, duties, restored, parts } = order;
         let request =
             message::RestoreTable { table: table.into_message(), settings, duties, restored, parts };
-        table_row(&self.inner().call(&request, self.deadline()).await?)
+        table_row(&self.inner().call(&Control(&request), self.deadline()).await?)
     }
 
     /// How far the restore of a table is.
@@ -104,7 +104,7 @@ impl Client {
     /// [`Error::TableNotFound`], and those of reads.
     pub async fn restoring(&self, table: &str) -> Result<Restoring, Error> {
         let request = message::AskRestore { table: name_of(table).to_owned() };
-        self.inner().call(&request, self.deadline()).await
+        self.inner().call(&Control(&request), self.deadline()).await
     }
 
     /// Asks every core of every node that has not left what of its log is in the archive, all at the same time.

@@ -5,10 +5,8 @@ use crate::admin::tables::CreateTable;
 use crate::api::attributes::SortCondition;
 use crate::api::items::BatchFailure;
 use crate::client::Client;
-use crate::error::Error;
-use crate::transport::pending::lock;
-use crate::transport::race::all;
 use evenkeel_availability::{DAY_S, EventRow, TABLE, Teller, WindowRow, Windows};
+use evenkeel_caller::{Error, join_all, lock};
 use evenkeel_model::KeyType;
 use serde::Deserialize;
 use std::sync::Mutex;
@@ -128,7 +126,7 @@ impl Client {
         for some in days.chunks(DAYS_AT_ONCE) {
             let read =
                 |day: &u64| self.items(TABLE).query(*day).sort(SortCondition::begins_with("e")).into_future();
-            for rows in all(some.iter().map(read).collect()).await {
+            for rows in join_all(some.iter().map(read).collect()).await {
                 found.extend(rows?.iter().filter_map(|row| row.to::<EventRow>().ok()));
             }
         }

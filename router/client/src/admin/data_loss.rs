@@ -4,11 +4,9 @@
 
 use crate::client::dialer;
 use crate::config::ClientConfig;
-use crate::error::{Error, SeedFailure};
-use crate::routing::attempt::refusal;
 use crate::routing::router_seed;
-use crate::transport::connection::{Dialer, LaneChoice};
-use evenkeel_caller::Target;
+use crate::transport::connection::Dialer;
+use evenkeel_caller::{Error, LaneChoice, SeedFailure, Target, refusal};
 use evenkeel_model::{PartitionId, Place, ShardId};
 use evenkeel_wire::message::{AcceptLoss, LossAccepted};
 use evenkeel_wire::{RefusalCode, decode, encode};

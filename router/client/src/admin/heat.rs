@@ -1,9 +1,8 @@
 //! Which partitions and keys of a table take the most, and what is done about it.
 
 use crate::client::Client;
-use crate::error::Error;
 use crate::limits::PARTITIONS_ASKED_MAX;
-use evenkeel_caller::Route;
+use evenkeel_caller::{Error, Route};
 use evenkeel_model::PartitionId;
 use evenkeel_wire::message::AskHeat;
 pub use evenkeel_wire::message::{Heat, HotKey, Remedy};

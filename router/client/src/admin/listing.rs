@@ -1,9 +1,8 @@
 //! Partitions and nodes as the catalogue lists them. That is for operators, and read when they ask; requests for items look up.
 
 use crate::client::Inner;
-use crate::error::Error;
 use crate::routing::catalogue::of_table;
-use evenkeel_caller::{Route, Target};
+use evenkeel_caller::{Error, Route, Target};
 use evenkeel_model::catalogue::{NodeRow, PartitionRow, nodes_prefix, partitions_prefix};
 use evenkeel_model::{PartitionId, TableId};
 use evenkeel_wire::message::NodeAddress;

@@ -1,9 +1,8 @@
 //! What metadata servers say to operators: how they are, and where a key is.
 
 use crate::client::Client;
-use crate::error::Error;
-use crate::routing::attempt::ask_once;
-use evenkeel_caller::Target;
+use crate::transport::exchange::ask_once;
+use evenkeel_caller::{Error, Target, Transport};
 use evenkeel_model::ShardId;
 use evenkeel_wire::message::{
     AskMetadata, LookUp, LookUps, LookedUp, MetadataServer, MetadataState, Sought, Whereabouts,

@@ -1,8 +1,8 @@
 //! The nodes of the cluster for operators: how they are, what the cluster lacks, and which nodes leave it.
 
-use crate::admin::tables::control_requests;
+use crate::admin::control::{Control, control_requests};
 use crate::client::Client;
-use crate::error::Error;
+use evenkeel_caller::Error;
 use evenkeel_model::NodeId;
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{self, ClusterState, Done, NodeChange};
@@ -13,7 +13,7 @@ impl Client {
     /// # Errors
     /// Those of reads.
     pub async fn cluster_state(&self) -> Result<ClusterState, Error> {
-        self.inner().call(&message::DescribeCluster {}, self.deadline()).await
+        self.inner().call(&Control(&message::DescribeCluster {}), self.deadline()).await
     }
 
     /// Drains a node, keeps it on after all, or removes it for good. Doing so twice changes nothing more.
@@ -21,7 +21,7 @@ impl Client {
     /// # Errors
     /// [`Error::NodeNotFound`], [`Error::NodeInUse`], and the others of writes.
     pub async fn change_node(&self, node: NodeId, change: NodeChange) -> Result<(), Error> {
-        self.inner().call(&message::ChangeNode { node, change }, self.deadline()).await
+        self.inner().call(&Control(&message::ChangeNode { node, change }), self.deadline()).await
     }
 }
 

@@ -1,10 +1,8 @@
 //! Partitions for operators: their replicas, how far each has come, and whether they hold the same.
 
 use crate::client::Client;
-use crate::error::Error;
 use crate::limits::PARTITIONS_ASKED_MAX;
-use crate::routing::attempt::leader;
-use evenkeel_caller::{Replicas, Route, Target};
+use evenkeel_caller::{Error, Replicas, Route, Target, Transport, leader};
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, TableRow, partition_key, tables_prefix};
 use evenkeel_model::{
     Ballot, Generation, MemberKind, NodeId, PartitionId, Place, Seat, ShardId, Slot, TableId,
@@ -231,7 +229,7 @@ impl Client {
         generation: Generation,
         at: Place,
     ) -> Result<(ReplicaReport, Vec<Seat>), String> {
-        let target = self.inner().target(at).ok_or_else(|| format!("the address of {at} is unknown"))?;
+        let target = self.inner().address(at).ok_or_else(|| format!("the address of {at} is unknown"))?;
         self.replica_state(&target, &PartitionState { partition, generation }).await
     }
 
@@ -241,7 +239,7 @@ impl Client {
         let locate = |seat: &Seat| {
             let known = listed.iter().find(|(target, _)| target.place == seat.place);
             let known = known.map(|(target, _)| target.clone());
-            Some((known.or_else(|| self.inner().target(seat.place))?, seat.kind))
+            Some((known.or_else(|| self.inner().address(seat.place))?, seat.kind))
         };
         let mut located: Vec<Located> = seats.iter().map(locate).collect::<Option<_>>()?;
         located.sort_by_key(|(_, kind)| *kind);

@@ -2,9 +2,8 @@
 //! shares.
 
 use crate::client::Client;
-use crate::error::Error;
 use crate::limits::SHARES_PATIENCE;
-use crate::transport::connection::LaneChoice;
+use evenkeel_caller::{Error, LaneChoice};
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{Shares, TakeShares};
 use tokio::time::Instant;

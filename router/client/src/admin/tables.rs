@@ -1,23 +1,21 @@
 //! Operations on tables: the control plane beside partition 0, and the catalogue read as a table.
 
+use crate::admin::control::{Control, ControlMessage, control_requests};
 use crate::api::attributes::Bounds;
-use crate::api::encoded::{Consistency, Owner, RangeRequest};
+use crate::api::encoded::RangeRequest;
 use crate::api::table_lookup::name_of;
 use crate::client::Client;
-use crate::error::Error;
 use crate::limits::{HEARD_LATELY, PARTITIONS_COUNTED_MAX};
-use crate::routing::call::{Request, Seeks};
 use crate::routing::catalogue::catalogue_table;
 use crate::routing::fan_out::ask_each;
-use crate::transport::connection::LaneChoice;
 use bytes::Bytes;
-use evenkeel_caller::{Effect, Route};
+use evenkeel_caller::{Consistency, Destination, Effect, Error, Request, Route};
 use evenkeel_model::catalogue::{
     RowError, SettingsChange, TableRow, TableStatus, Throughput, is_hidden, table_key, tables_prefix,
 };
 use evenkeel_model::key::{decode_key, successor};
 use evenkeel_model::{Attributes, ItemView, KeyAttribute, KeySchema, KeyType, KeyValue};
-use evenkeel_wire::message::{self, Billing, PartitionCounts, PartitionStatistics, Sought};
+use evenkeel_wire::message::{self, Billing, PartitionCounts, PartitionStatistics};
 use evenkeel_wire::{DecodeError, Frame, decode, encode};
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,8 +135,10 @@ impl Client {
         let (table, deadline) = (table.into_message(), self.deadline());
         // Nodes of earlier builds know the plain request only.
         let row = match settings == SettingsChange::default() {
-            true => self.inner().call(&table, deadline).await?,
-            false => self.inner().call(&message::CreateTableWith { table, settings }, deadline).await?,
+            true => self.inner().call(&Control(&table), deadline).await?,
+            false => {
+                self.inner().call(&Control(&message::CreateTableWith { table, settings }), deadline).await?
+            }
         };
         table_row(&row)
     }
@@ -211,9 +211,9 @@ impl Client {
     /// Asks the control plane to change the table of this name.
     pub(crate) async fn change<R>(&self, name: &str, request: &R) -> Result<TableRow, Error>
     where
-        R: Request<Answer = Bytes>,
+        R: ControlMessage<Answer = Bytes>,
     {
-        let result = self.inner().call(request, self.deadline()).await;
+        let result = self.inner().call(&Control(request), self.deadline()).await;
         let row = result.map_err(|error| match error {
             Error::TableNotFound { .. } => Error::TableNotFound { table: name.to_owned() },
             other => other,
@@ -348,39 +348,6 @@ pub(crate) fn answered_row(frame: &Frame) -> Result<Bytes, DecodeError> {
     Ok(frame.body.slice_ref(&decode::<message::Table>(frame)?.row))
 }
 
-/// Makes requests to the control plane out of messages: defines what is read from their answers, and how. They are
-/// writes that may not be repeated, unless something else is said.
-macro_rules! control_requests {
-    (as $effect:ident: $($message:ty => $answer:ty, $read:expr);* $(;)?) => {
-        $(impl $crate::routing::call::Request for $message {
-            type Route = ();
-            type Answer = $answer;
-            const EFFECT: evenkeel_caller::Effect = evenkeel_caller::Effect::$effect;
-            const LANE: $crate::transport::connection::LaneChoice = $crate::transport::connection::LaneChoice::BySize;
-
-            fn seeks(&self) -> $crate::routing::call::Seeks<'_> {
-                $crate::routing::call::Seeks::catalogue()
-            }
-
-            fn route(&self, _: &evenkeel_caller::Route) {}
-
-            fn encode(&self, (): &(), request_id: u64, timeout_us: u64) -> bytes::Bytes {
-                evenkeel_wire::encode(self, request_id, timeout_us)
-            }
-
-            fn read(
-                &self,
-                (): &(),
-                frame: &evenkeel_wire::Frame,
-            ) -> Result<$answer, evenkeel_wire::DecodeError> {
-                $read(frame)
-            }
-        })*
-    };
-    ($($requests:tt)*) => { $crate::admin::tables::control_requests!(as Write: $($requests)*); };
-}
-pub(crate) use control_requests;
-
 control_requests!(
     message::CreateTable => Bytes, answered_row;
     message::UpdateTable => Bytes, answered_row;
@@ -396,26 +363,20 @@ struct CountPartition<'a> {
 }
 
 impl Request for CountPartition<'_> {
-    type Route = (Owner, Bounds);
     type Answer = (Bounds, (u64, u64));
     const EFFECT: Effect = Effect::Read;
-    const LANE: LaneChoice = LaneChoice::BySize;
 
-    fn seeks(&self) -> Seeks<'_> {
-        Seeks { table: self.table, sought: Sought::Owner, key: self.key }
+    fn destination(&self) -> Destination<'_> {
+        Destination::owner(self.table, self.key)
     }
 
-    fn route(&self, route: &Route) -> Self::Route {
-        (route.into(), (route.lower.clone(), route.upper.clone()))
-    }
-
-    fn encode(&self, (owner, _): &Self::Route, request_id: u64, timeout_us: u64) -> Bytes {
-        let Owner { partition, generation } = *owner;
+    fn encode(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
+        let Route { partition, generation, .. } = *route;
         encode(&PartitionStatistics { partition, generation }, request_id, timeout_us)
     }
 
-    fn read(&self, (_, owned): &Self::Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+    fn read(&self, route: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
         let counts = decode::<PartitionCounts>(frame)?;
-        Ok((owned.clone(), (counts.items.into(), counts.bytes.into())))
+        Ok(((route.lower.clone(), route.upper.clone()), (counts.items.into(), counts.bytes.into())))
     }
 }

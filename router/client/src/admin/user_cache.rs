@@ -7,18 +7,14 @@
 //! not exist, however many, cost one small question at a time.
 
 use crate::admin::users::Users;
-use crate::client::Inner;
-use crate::error::Error;
+use crate::client::{Inner, random};
 use crate::limits::{
     CATALOGUE_PAUSE_FIRST, CATALOGUE_PAUSE_MAX, CATALOGUE_READ_INTERVAL, CATALOGUE_READ_TIMEOUT, USERS_PAUSE,
     WATCH_TIMEOUT,
 };
-use crate::routing::attempt::{exchange, microseconds_until, refusal};
-use crate::routing::call::random;
-use crate::transport::connection::LaneChoice;
-use crate::transport::pending::lock;
+use crate::transport::exchange::microseconds_until;
 use arc_swap::{ArcSwap, Guard};
-use evenkeel_caller::Target;
+use evenkeel_caller::{Error, LaneChoice, Target, Transport, lock, refusal};
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::Slot;
 use evenkeel_model::catalogue::users_prefix;
@@ -201,7 +197,7 @@ impl Inner {
         let (link, deadline) = (self.links.link(holder), Instant::now() + patience);
         let encode = |id| encode(question, id, microseconds_until(deadline));
         let mut sent = false;
-        let asking = exchange(&link, LaneChoice::Bulk, encode, &mut sent);
+        let asking = self.exchange(&link, LaneChoice::Bulk, encode, &mut sent);
         let answer = timeout_at(deadline, asking).await;
         let answer = answer.map_err(|_| format!("{} at {} did not respond", holder.place, holder.address))?;
         let frame = answer.inspect_err(|_| link.suspect())?;

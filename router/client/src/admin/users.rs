@@ -3,9 +3,9 @@
 //!
 //! Secrets pass through here sealed; this crate has no means to open them.
 
-use crate::admin::tables::control_requests;
+use crate::admin::control::{Control, control_requests};
 use crate::client::Client;
-use crate::error::Error;
+use evenkeel_caller::Error;
 use evenkeel_model::ItemView;
 use evenkeel_model::catalogue::{PassHash, Rights, UserRow, users_prefix};
 use evenkeel_wire::decode;
@@ -87,7 +87,7 @@ impl Client {
     /// [`Error::UserExists`], [`Error::UserNotFound`], [`Error::Invalid`], and the others of writes.
     pub async fn change_user(&self, name: &str, action: UserAction) -> Result<(), Error> {
         let request = message::ChangeUser { name: name.to_owned(), action };
-        self.inner().call(&request, self.deadline()).await
+        self.inner().call(&Control(&request), self.deadline()).await
     }
 
     /// Sets what else belongs to a user, or makes one with it. Routers know of it a moment later.
@@ -98,7 +98,7 @@ impl Client {
         let UserSettings { create, rights, pass } = settings;
         let rights = rights.map(|rights| rights.words());
         let request = message::SetUser { name: name.to_owned(), create, rights, pass };
-        self.inner().call(&request, self.deadline()).await
+        self.inner().call(&Control(&request), self.deadline()).await
     }
 
     /// All users, by name.

@@ -1,9 +1,7 @@
 //! Which programs the nodes run, for operators who upgrade a cluster node by node.
 
 use crate::client::Client;
-use crate::error::Error;
-use crate::transport::race::all;
-use evenkeel_caller::Target;
+use evenkeel_caller::{Error, Target, join_all};
 use evenkeel_model::{NodeId, NodeLife, Place, ShardId};
 use evenkeel_wire::message::{AdoptFormats, AskVersions, NodeAddress, Versions};
 use evenkeel_wire::{Kind, decode};
@@ -35,7 +33,7 @@ impl Client {
         let nodes = self.cluster_state().await?.nodes;
         let present = nodes.iter().filter(|node| node.life != NodeLife::Gone);
         let asking: Vec<_> = present.map(|node| self.versions_on(&node.address)).collect();
-        Ok(all(asking).await)
+        Ok(join_all(asking).await)
     }
 
     /// Has every core of every node that has not left write its log in the latest version from now on, one after the
@@ -80,7 +78,7 @@ mod tests {
     use super::*;
     use crate::testing::Cluster;
     use crate::testing::inside::Arrived;
-    use crate::transport::pending::lock;
+    use evenkeel_caller::lock;
     use evenkeel_wire::message::{ClusterState, NodeState, ShardLoad};
     use std::sync::Mutex;
 

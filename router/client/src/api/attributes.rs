@@ -1,12 +1,12 @@
 //! Operations on attributes, for applications. Keys and items are checked before anything is sent.
 
-use crate::api::encoded::{Consistency, RangeRequest};
+use crate::api::encoded::RangeRequest;
 use crate::api::named_table::with_table;
-use crate::api::page::{ItemPage, StoredItem};
+use crate::api::page::ItemPage;
 use crate::api::table_lookup::KeyHint;
 use crate::client::Client;
-use crate::error::Error;
 use crate::limits::{PAGE_ITEMS_MAX, RANGE_BYTES_MAX};
+use evenkeel_caller::{Consistency, Error, StoredItem};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::key::{collection_prefix, encode_key, sort_prefix, successor};
 use evenkeel_model::limits::{

@@ -1,19 +1,17 @@
 //! Tables with indexes, streams and expiry, and what only tables with local indexes are asked.
 
-use crate::admin::tables::{CreateTable, TableChange, answered_row, billing, control_requests, table_row};
-use crate::api::encoded::{LocalRows, Owner, RangeRequest};
+use crate::admin::control::{Control, control_requests};
+use crate::admin::tables::{CreateTable, TableChange, answered_row, billing, table_row};
+use crate::api::encoded::{LocalRows, RangeRequest};
 use crate::api::page::ItemPage;
 use crate::client::Client;
-use crate::error::Error;
-use crate::routing::call::{Request, Seeks};
-use crate::transport::connection::LaneChoice;
 use bytes::Bytes;
-use evenkeel_caller::{Effect, Route};
+use evenkeel_caller::{Destination, Effect, Error, Request, Route};
 use evenkeel_model::KeySchema;
 use evenkeel_model::catalogue::duties::IndexStatus;
 use evenkeel_model::catalogue::{Duties, SettingsChange, TableRow, Throughput};
 use evenkeel_wire::message::{
-    self, Billing, CollectionWeight, ExpiryChange, IndexChange, Sought, StreamChange, WeighCollection,
+    self, Billing, CollectionWeight, ExpiryChange, IndexChange, StreamChange, WeighCollection,
 };
 use evenkeel_wire::{DecodeError, Frame, decode, encode};
 
@@ -49,7 +47,7 @@ impl Client {
     ) -> Result<TableRow, Error> {
         let (table, duties, billings) = (table.into_message(), duties.encode(), billings(throughputs));
         let asked = message::CreateFullTable { table, settings, duties: &duties, billings };
-        table_row(&self.inner().call(&asked, self.deadline()).await?)
+        table_row(&self.inner().call(&Control(&asked), self.deadline()).await?)
     }
 
     /// Changes a table, its settings, and what its partitions do besides keeping its items; yields its row.
@@ -138,25 +136,19 @@ struct Weigh<'a> {
 }
 
 impl Request for Weigh<'_> {
-    type Route = Owner;
     type Answer = u64;
     const EFFECT: Effect = Effect::Read;
-    const LANE: LaneChoice = LaneChoice::BySize;
 
-    fn seeks(&self) -> Seeks<'_> {
-        Seeks { table: self.table, sought: Sought::Owner, key: self.key }
+    fn destination(&self) -> Destination<'_> {
+        Destination::owner(self.table, self.key)
     }
 
-    fn route(&self, route: &Route) -> Owner {
-        route.into()
-    }
-
-    fn encode(&self, route: &Owner, request_id: u64, timeout_us: u64) -> Bytes {
-        let Owner { partition, generation } = *route;
+    fn encode(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
+        let Route { partition, generation, .. } = *route;
         encode(&WeighCollection { partition, generation, key: self.key }, request_id, timeout_us)
     }
 
-    fn read(&self, _: &Owner, frame: &Frame) -> Result<u64, DecodeError> {
+    fn read(&self, _: &Route, frame: &Frame) -> Result<u64, DecodeError> {
         Ok(decode::<CollectionWeight>(frame)?.bytes.into())
     }
 }

@@ -9,11 +9,9 @@
 mod batch;
 mod change;
 mod condition;
-mod fault;
 mod get;
 mod key;
 mod pages;
-mod read;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -24,7 +22,7 @@ mod write;
 pub use batch::{Batch, BatchFailure};
 pub use change::WriteItem;
 pub use condition::{AttributePath, AttributeSize, Condition, attribute};
-pub use fault::ItemFault;
+pub use evenkeel_caller::ItemFault;
 pub use get::{GetItem, GetItems};
 pub use key::{ItemKey, ToKey, ToKeyValue};
 pub use pages::{Index, ItemStream, QueryItems, ScanItems};
@@ -32,11 +30,9 @@ pub use transaction::{Transaction, TransactionFailure};
 pub use update::UpdateItem;
 pub use value::{Binary, Decimal, Set, ToItem, ToValue};
 
-use crate::api::encoded::{Consistency, Written};
-use crate::api::page::StoredItem;
 use crate::client::Client;
-use crate::error::Error;
 use change::{Deed, Demands};
+use evenkeel_caller::{Consistency, Error, StoredItem, Written};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;

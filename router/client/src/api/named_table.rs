@@ -3,8 +3,8 @@
 
 use crate::api::table_lookup::KeyHint;
 use crate::client::Client;
-use crate::error::Error;
 use crate::limits::CONFIRM_PATIENCE;
+use evenkeel_caller::Error;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::limits::{ITEM_KEY_BYTES_MAX, KEY_ATTRIBUTE_NAME_BYTES_MAX, PARTITION_KEY_BYTES_MAX};
 use evenkeel_model::{Attribute, AttributeValue, Attributes, encode_item};

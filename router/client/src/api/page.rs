@@ -1,49 +1,10 @@
 //! Items as they arrived: slices of the received bytes, read in place.
 
 use bytes::Bytes;
-use evenkeel_model::{ItemError, ItemView};
+use evenkeel_caller::StoredItem;
 use evenkeel_wire::message::Page;
 use evenkeel_wire::{DecodeError, Frame, decode};
-use std::fmt;
-use std::ops::{Deref, Range};
-
-/// A stored item. It keeps the received datagrams that contain it in memory; copy it to keep it for
-/// long.
-#[derive(Clone, PartialEq, Eq)]
-pub struct StoredItem(Bytes);
-
-impl StoredItem {
-    pub(crate) fn new(bytes: Bytes) -> StoredItem {
-        StoredItem(bytes)
-    }
-
-    /// The item, read in place.
-    ///
-    /// # Errors
-    /// If the bytes are not a stored item, which is a fault of the cluster.
-    pub fn view(&self) -> Result<ItemView<'_>, ItemError> {
-        ItemView::parse(&self.0)
-    }
-
-    /// The item's bytes, as [`encode_item`](crate::encode_item) made them and the partition stamped them.
-    pub fn into_bytes(self) -> Bytes {
-        self.0
-    }
-}
-
-impl Deref for StoredItem {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-impl fmt::Debug for StoredItem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "StoredItem({} bytes)", self.0.len())
-    }
-}
+use std::ops::Range;
 
 /// Consecutive items of a range.
 #[derive(Clone, Debug, Default)]

@@ -1,21 +1,16 @@
 //! Streams: the changes of a table's items, in the order in which they were made.
 
 use crate::api::attributes::Bounds;
-use crate::api::encoded::{Owner, stored};
-use crate::api::page::StoredItem;
 use crate::client::Client;
-use crate::error::Error;
 use crate::limits::HEARD_LATELY;
-use crate::routing::call::{Request, Seeks};
 use crate::routing::fan_out::ask_each;
-use crate::transport::connection::LaneChoice;
 use bytes::Bytes;
-use evenkeel_caller::{Effect, Route};
+use evenkeel_caller::{Destination, Effect, Error, LaneChoice, Request, Route, StoredItem, stored};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::changes::Turn;
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::{PartitionId, Slot};
-use evenkeel_wire::message::{ArchivedRow, AskFeed, Changes, FeedState, ReadChanges, ShardState, Sought};
+use evenkeel_wire::message::{ArchivedRow, AskFeed, Changes, FeedState, ReadChanges, ShardState};
 use evenkeel_wire::{DecodeError, Frame, decode, encode};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -170,26 +165,20 @@ struct AskShards<'a> {
 }
 
 impl Request for AskShards<'_> {
-    type Route = (Owner, Bounds);
     type Answer = (Bounds, FeedState);
     const EFFECT: Effect = Effect::Read;
-    const LANE: LaneChoice = LaneChoice::BySize;
 
-    fn seeks(&self) -> Seeks<'_> {
-        Seeks { table: self.table, sought: Sought::Owner, key: self.key }
+    fn destination(&self) -> Destination<'_> {
+        Destination::owner(self.table, self.key)
     }
 
-    fn route(&self, route: &Route) -> Self::Route {
-        (route.into(), (route.lower.clone(), route.upper.clone()))
-    }
-
-    fn encode(&self, (owner, _): &Self::Route, request_id: u64, timeout_us: u64) -> Bytes {
-        let Owner { partition, generation } = *owner;
+    fn encode(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
+        let Route { partition, generation, .. } = *route;
         encode(&AskFeed { partition, generation }, request_id, timeout_us)
     }
 
-    fn read(&self, (_, owned): &Self::Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
-        Ok((owned.clone(), decode::<FeedState>(frame)?.into()))
+    fn read(&self, route: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+        Ok(((route.lower.clone(), route.upper.clone()), decode::<FeedState>(frame)?.into()))
     }
 }
 
@@ -203,28 +192,23 @@ struct ReadShard<'a> {
 }
 
 impl Request for ReadShard<'_> {
-    type Route = Owner;
     type Answer = FeedPage;
     const EFFECT: Effect = Effect::Read;
     const LANE: LaneChoice = LaneChoice::Bulk;
 
-    fn seeks(&self) -> Seeks<'_> {
-        Seeks { table: self.table, sought: Sought::Owner, key: &self.shard.lower }
+    fn destination(&self) -> Destination<'_> {
+        Destination::owner(self.table, &self.shard.lower)
     }
 
-    fn route(&self, route: &Route) -> Owner {
-        route.into()
-    }
-
-    fn encode(&self, route: &Owner, request_id: u64, timeout_us: u64) -> Bytes {
-        let Owner { partition, generation } = *route;
+    fn encode(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
+        let Route { partition, generation, .. } = *route;
         let ReadShard { shard, stream, from, records_max, .. } = *self;
         let (before, bytes_max) = (shard.ends, PAGE_BYTES_MAX as u32);
         let read = ReadChanges { partition, generation, stream, from, before, records_max, bytes_max };
         encode(&read, request_id, timeout_us)
     }
 
-    fn read(&self, _: &Owner, frame: &Frame) -> Result<FeedPage, DecodeError> {
+    fn read(&self, _: &Route, frame: &Frame) -> Result<FeedPage, DecodeError> {
         let page = decode::<Changes>(frame)?;
         let change = |row: &ArchivedRow<'_>| Some((turn_of(&row.key)?, stored(frame, Some(&*row.item))?));
         let changes: Option<Vec<_>> = page.rows.iter().map(change).collect();

@@ -2,16 +2,12 @@
 //! the table and the partition.
 
 use crate::client::Client;
-use crate::error::Error;
 use crate::limits::CONFIRM_PATIENCE;
-use crate::routing::call::Seeks;
-use crate::routing::lookups::Asking;
-use crate::transport::pending::lock;
-use evenkeel_caller::{Call, Effect, Route};
-use evenkeel_model::catalogue::{TableRow, TableStatus};
+use evenkeel_caller::{Error, LookupMode, lock};
+use evenkeel_model::catalogue::TableRow;
 use evenkeel_wire::message::{LookUp, Sought};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use tokio::time::{Instant, timeout_at};
 
 /// What is known of a request's key before its table is.
@@ -23,20 +19,6 @@ pub enum KeyHint {
     Encoded(Vec<u8>),
     /// A stored item, as [`encode_item`](crate::encode_item) makes it, that has the key attributes, maybe among others.
     Item(Vec<u8>),
-}
-
-/// The partition that was looked up together with its table. One request may go there without another look-up.
-pub(crate) struct Opened {
-    route: Arc<Route>,
-    is_taken: AtomicBool,
-}
-
-impl Opened {
-    /// The route, if it is that of this request, and no other one has taken it.
-    pub(crate) fn take(&self, seeks: &Seeks<'_>) -> Option<Arc<Route>> {
-        let is_free = || !self.is_taken.swap(true, Ordering::Relaxed);
-        (seeks.is_at(&self.route) && is_free()).then(|| self.route.clone())
-    }
 }
 
 /// The name of a table that is called by its name or, as over HTTP, by its ARN. Region and account do not matter.
@@ -57,7 +39,7 @@ impl Client {
         name: &str,
         hint: impl FnOnce() -> KeyHint,
     ) -> Result<(Client, Arc<TableRow>), Error> {
-        let (inner, deadline, name) = (self.inner(), self.deadline(), name_of(name));
+        let (deadline, name) = (self.deadline(), name_of(name));
         let absent = || Error::TableNotFound { table: name.to_owned() };
         if name.is_empty() {
             // That is the catalogue's own table, for which nobody may ask.
@@ -66,7 +48,6 @@ impl Client {
         if let Some(table) = self.known_table(name) {
             return Ok((self.clone(), table));
         }
-        inner.counters.lookup_misses.add(1);
         let hint = hint();
         let (sought, key) = match &hint {
             KeyHint::Nothing => (Sought::Nothing, b"".as_slice()),
@@ -74,30 +55,10 @@ impl Client {
             KeyHint::Item(item) => (Sought::Item, item.as_slice()),
         };
         let look_up = LookUp { table: name, sought, key };
-        let mut call = Call::new(inner.config.retry, Effect::Read, inner.microseconds(deadline));
-        let mut asking = if self.is_sure { Asking::Surely } else { Asking::Usual };
-        loop {
-            let answered = inner.look_up(asking, look_up, deadline, &mut call).await?;
-            let found = answered.table.filter(|table| table.status != TableStatus::Deleting);
-            // Its indexes would not hear of what is written before all of its partitions know of them.
-            let is_early = found
-                .as_ref()
-                .is_some_and(|table| table.status == TableStatus::Creating && !table.duties.is_none());
-            if let Some(table) = found.filter(|_| !is_early) {
-                let is_taken = AtomicBool::new(false);
-                let mut client = self.clone();
-                client.opened = answered.route.map(|route| Arc::new(Opened { route, is_taken }));
-                return Ok((client, table));
-            }
-            if asking.is_sure() {
-                return Err(match is_early {
-                    true => Error::TableInUse { message: format!("table {name} is still being made") },
-                    false => absent(),
-                });
-            }
-            // It may have been made a moment ago.
-            asking = Asking::Surely;
-        }
+        let (table, route) = self.caller().find_table(look_up, self.is_sure, deadline).await?;
+        let mut client = self.clone();
+        client.prefetched = route.map(Arc::new);
+        Ok((client, table))
     }
 
     /// The table of this name, being created or active.
@@ -119,7 +80,7 @@ impl Client {
     /// refused because of its table: another one may have taken the name since.
     pub fn surely(&self) -> Client {
         let mut client = self.clone();
-        (client.is_sure, client.opened) = (true, None);
+        (client.is_sure, client.prefetched) = (true, None);
         client
     }
 
@@ -153,7 +114,7 @@ impl Client {
         if !lookups.servers.are_missing() {
             // No table has an empty name. The server answers once it has heard of all that there are.
             let nothing = LookUp { table: "", sought: Sought::Nothing, key: b"" };
-            if lookups.ask(Asking::Surely, nothing, deadline).answer(deadline).await.is_err() {
+            if lookups.ask(LookupMode::Consistent, nothing, deadline).answer(deadline).await.is_err() {
                 return false;
             }
         }

@@ -1,156 +1,20 @@
-//! Transactions: several writes that are made together or not at all, and several items read as of one moment.
-//!
-//! The client coordinates. Items of one partition are written by one message. Otherwise each partition prepares its part,
-//! and a row in the ledger decides ([`evenkeel_caller::Transaction`]). If the client is gone in between, partitions ask that
-//! row after a few seconds.
+//! Transactions. The client is their coordinator: see [`evenkeel_caller::transact`].
 
-mod attempt;
-mod claim;
-mod ledger;
-mod parts;
-mod together;
-
-use crate::api::page::StoredItem;
-use crate::client::Client;
-use crate::error::Error;
-use crate::routing::call::{Manner, random};
-use crate::routing::groups::Part;
+use crate::admin::control::{Control, control_requests};
+use crate::admin::tables::{answered_row, table_row};
+use crate::api::table_lookup::KeyHint;
+use crate::client::{Client, Inner};
 use crate::telemetry::latency::Operation;
-use attempt::Attempt;
-use claim::Claim;
-use evenkeel_availability::WRITES;
-use evenkeel_caller::Verdict;
-use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::item::stored_item_bytes;
-use evenkeel_model::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_ITEMS_MAX};
-use evenkeel_wire::message::{ReasonCode, RequestName, TransactAction};
-use std::collections::HashSet;
+use bytes::Bytes;
+use evenkeel_availability::{READS, WRITES};
+use evenkeel_caller::{
+    Backoff, Caller, Error, GotTogether, Options, Transact, TransactName, Transacted, TransactionHost,
+    check_actions, check_items, delete_ledger_row, transact,
+};
+use evenkeel_model::catalogue::duties::LEDGER;
+use evenkeel_model::catalogue::{TableRow, TableStatus};
+use evenkeel_wire::message::MakeLedger;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::time::{Instant, sleep};
-use xxhash_rust::xxh3::Xxh3;
-
-/// How often a transaction is tried again because its time or its groups did not suit.
-const MISFITS_MAX: u32 = 5;
-/// How often it is tried again because another one was under way. That one is over soon.
-const CONFLICTS_MAX: u32 = 3;
-/// First pause before something is tried again; it doubles each time, and half of it is jitter.
-const PAUSE_FIRST: Duration = Duration::from_millis(10);
-/// Longest pause.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How much later than the latest write an attempt is, for each one that was not late enough: others go on writing.
-const AHEAD_NS: u64 = 1_000_000;
-
-/// One action of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transact {
-    /// The table of its item.
-    pub table: Arc<TableRow>,
-    /// The encoded key of its item.
-    pub key: Vec<u8>,
-    /// What it does.
-    pub kind: TransactKind,
-    /// The condition that the present item must meet, as [`Condition::encode`](crate::expression::Condition::encode) made
-    /// it.
-    pub condition: Option<Vec<u8>>,
-    /// Whether the item is wanted that fails the condition; if the table has indexes, also the one that is replaced.
-    pub return_old_on_failure: bool,
-}
-
-/// What an action of a transaction does.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TransactKind {
-    /// It only has a condition.
-    Check,
-    /// It replaces the item by one that [`encode_item`](crate::encode_item) made.
-    Put(Vec<u8>),
-    /// It removes the item; there need not be one.
-    Delete,
-    /// It changes the item, or makes it.
-    Update {
-        /// What is changed, as [`Update::encode`](crate::expression::Update::encode) made it.
-        program: Vec<u8>,
-        /// The key attributes, as [`encode_item`](crate::encode_item) made them.
-        key_item: Vec<u8>,
-    },
-}
-
-/// What a request for a transaction is known by when it is repeated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TransactName {
-    /// The name that the caller has given it.
-    pub token: u128,
-    /// A hash of its actions.
-    pub hash: u64,
-}
-
-impl TransactName {
-    /// That of a request with these actions. `token` is the same whenever the request is repeated, and differs from those of
-    /// all others.
-    pub fn new(token: u128, actions: &[Transact]) -> TransactName {
-        TransactName {
-            token,
-            hash: hash_actions(actions, |hash, table| hash.update(&table.id.0.to_le_bytes())),
-        }
-    }
-}
-
-/// A hash of actions in their order. It is stored, so it must be the same in all versions.
-fn hash_actions(actions: &[Transact], hash_table: impl Fn(&mut Xxh3, &TableRow)) -> u64 {
-    let mut hash = Xxh3::new();
-    for action in actions {
-        hash_table(&mut hash, &action.table);
-        let TransactAction { kind, key, item, program, condition, .. } = action.to_message();
-        hash.update(&[kind as u8]);
-        for part in [Some(key), item, program, condition].map(Option::unwrap_or_default) {
-            hash.update(&part.len().to_le_bytes());
-            hash.update(part);
-        }
-    }
-    hash.digest()
-}
-
-/// What has become of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Transacted {
-    /// All is written.
-    Done {
-        /// The size by which each action is charged.
-        bytes: Vec<u64>,
-        /// The item before each action, if it [was wanted](Transact::return_old_on_failure) and there was one.
-        old: Vec<Option<StoredItem>>,
-    },
-    /// The request of this name was carried out before; nothing was done now.
-    Before,
-    /// A request with the same token and other actions was carried out, or is under way; nothing was done now.
-    OtherRequest,
-    /// The request of this name is under way.
-    InProgress,
-    /// Nothing was done; there is a reason for each action.
-    Cancelled(Vec<TransactReason>),
-}
-
-/// Why an action was not carried out.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TransactReason {
-    /// In short.
-    pub code: ReasonCode,
-    /// In words; empty where the code says it all.
-    pub message: String,
-    /// The item that failed the condition, if it was asked for and there is one.
-    pub old: Option<StoredItem>,
-    /// The size by which the action is charged.
-    pub bytes: u64,
-}
-
-/// What has become of reading several items together.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum GotTogether {
-    /// The items as of one moment, in the order of their keys.
-    Items(Vec<Option<StoredItem>>),
-    /// Transactions are under way for the items where this is true.
-    Conflict(Vec<bool>),
-}
 
 impl Client {
     /// Makes several writes together or not at all, each of another item. With a `name`, the request has an effect once,
@@ -164,200 +28,76 @@ impl Client {
         actions: &[Transact],
         name: Option<TransactName>,
     ) -> Result<Transacted, Error> {
-        check(actions)?;
+        check_actions(actions)?;
         let _begun = self.inner().under_way.begin()?;
         let timed = self.inner().timing.begin(Operation::Transact, actions[0].table.id);
-        let done = Coordinator::new(self, actions, name).carry_out().await;
+        let done = transact(&Host(self.clone()), actions, name, self.options()).await;
         timed.end();
         self.inner().count_each(actions.iter().map(|action| &*action.table), WRITES, &done);
         done
     }
-}
 
-/// Who sees to a transaction from its first attempt to its last.
-struct Coordinator<'a> {
-    client: &'a Client,
-    manner: Manner<'a>,
-    actions: &'a [Transact],
-    /// Whether the request has a name of its own, by which others may know it.
-    is_named: bool,
-    request: RequestName,
-    /// The time of the next attempt, in nanoseconds since the Unix epoch, if partitions have said which one suits; else 0.
-    time: u64,
-    /// Most items of one group.
-    items_max: usize,
-    /// Whether the groups of the last attempt were no longer in one partition each.
-    were_apart: bool,
-}
-
-impl<'a> Coordinator<'a> {
-    fn new(client: &'a Client, actions: &'a [Transact], name: Option<TransactName>) -> Coordinator<'a> {
-        let request = match name {
-            Some(TransactName { token, hash }) => RequestName { token, hash },
-            None => RequestName { token: new_number(), hash: 0 },
-        };
-        Coordinator {
-            client,
-            manner: client.manner(),
-            actions,
-            is_named: name.is_some(),
-            request,
-            time: 0,
-            items_max: TRANSACTION_ITEMS_MAX,
-            were_apart: false,
-        }
-    }
-
-    async fn carry_out(self) -> Result<Transacted, Error> {
-        let mut claim = None;
-        if self.is_named {
-            let name = TransactName { token: self.request.token, hash: self.request.hash };
-            match Claim::acquire(self.client, self.manner, name, self.actions).await {
-                Ok(None) => return Ok(Transacted::OtherRequest),
-                // The cluster cannot create the ledger while it does not know every node's version. No claims exist
-                // then, and the first item's partition checks the token, as in a cluster of mixed versions.
-                Err(Error::Invalid { .. }) => {}
-                acquired => claim = acquired?,
-            }
-        }
-        let outcome = self.run_attempts().await;
-        let may_be_written = matches!(
-            outcome,
-            Ok(Transacted::Done { .. } | Transacted::Before) | Err(Error::OutcomeUnknown { .. })
-        );
-        if let Some(claim) = claim.filter(|_| !may_be_written) {
-            claim.release().await;
-        }
-        outcome
-    }
-
-    async fn run_attempts(mut self) -> Result<Transacted, Error> {
-        let (mut misfits, mut conflicts, mut pause) = (0, 0, PAUSE_FIRST);
-        loop {
-            let mut attempt = self.begin().await?;
-            let verdict = attempt.carry_out().await;
-            let refused = match verdict {
-                Verdict::Committed => return Ok(attempt.done()),
-                // Nobody else knows a name that was drawn here: it was an attempt whose answer was lost.
-                Verdict::Before if !self.is_named => return Ok(attempt.done()),
-                Verdict::Before => return Ok(Transacted::Before),
-                Verdict::OtherRequest => return Ok(Transacted::OtherRequest),
-                Verdict::Unknown => return Err(attempt.unknown()),
-                Verdict::InProgress => Transacted::InProgress,
-                Verdict::Refused => Transacted::Cancelled(attempt.reasons()?),
-                Verdict::OtherTime | Verdict::Apart => {
-                    misfits += 1;
-                    if misfits == MISFITS_MAX {
-                        let message = "others write or move the items of the transaction all the time";
-                        return Err(Error::Overloaded { message: message.to_owned() });
-                    }
-                    self.were_apart = verdict == Verdict::Apart;
-                    let suits = attempt.latest() + u64::from(misfits) * AHEAD_NS;
-                    self.time = if self.were_apart { 0 } else { suits };
-                    if self.were_apart {
-                        self.items_max = attempt.largest().div_ceil(2);
-                    }
-                    continue;
-                }
-            };
-            let may_pass = conflicts < CONFLICTS_MAX && is_conflict(&refused);
-            if !may_pass || !wait(&mut pause, self.manner.deadline).await {
-                return Ok(refused);
-            }
-            conflicts += 1;
-        }
-    }
-
-    /// The next attempt, with a number of its own: what is late of a former one does not touch it.
-    async fn begin(&self) -> Result<Attempt<'a>, Error> {
-        let parts: Vec<Part<'_>> = self.actions.iter().map(Transact::part).collect();
-        let inner = self.client.inner();
-        let groups = inner.grouped(&parts, self.items_max, self.manner, self.were_apart).await?;
-        // The own clock may be the one that is ahead.
-        let time = if self.time > 0 { self.time } else { now_ns() };
-        Ok(Attempt::new(self.client, self.manner, self.actions, groups, self.request, time))
-    }
-}
-
-impl Transact {
-    fn part(&self) -> Part<'_> {
-        let changed = match &self.kind {
-            TransactKind::Check | TransactKind::Delete => 0,
-            TransactKind::Put(item) => item.len(),
-            TransactKind::Update { program, key_item } => program.len() + key_item.len(),
-        };
-        let bytes = self.key.len() + changed + self.condition.as_ref().map_or(0, Vec::len);
-        Part { table: &self.table, key: &self.key, bytes }
-    }
-
-    /// The size of the new item, as far as it is known.
-    fn new_bytes(&self) -> u64 {
-        match &self.kind {
-            TransactKind::Put(item) => stored_item_bytes(item),
-            TransactKind::Check | TransactKind::Delete | TransactKind::Update { .. } => 0,
-        }
-    }
-}
-
-/// Refuses what no cluster would carry out.
-fn check(actions: &[Transact]) -> Result<(), Error> {
-    check_items(actions.iter().map(|action| (&*action.table, action.key.as_slice())))?;
-    match actions.iter().map(Transact::new_bytes).sum::<u64>() {
-        bytes if bytes > TRANSACTION_BYTES_MAX as u64 => Err(Error::invalid(format!(
-            "the items of a transaction have {bytes} bytes, of {TRANSACTION_BYTES_MAX} at most"
-        ))),
-        _ => Ok(()),
-    }
-}
-
-/// Refuses none, too many, and the same one twice.
-fn check_items<'a>(items: impl ExactSizeIterator<Item = (&'a TableRow, &'a [u8])>) -> Result<(), Error> {
-    let count = items.len();
-    if !(1..=TRANSACTION_ITEMS_MAX).contains(&count) {
-        let message = format!("a transaction has 1 to {TRANSACTION_ITEMS_MAX} items, not {count}");
-        return Err(Error::invalid(message));
-    }
-    match items.map(|(table, key)| (table.id, key)).collect::<HashSet<_>>().len() {
-        distinct if distinct < count => Err(Error::invalid("a transaction has each item only once")),
-        _ => Ok(()),
-    }
-}
-
-/// Whether only other transactions are in the way.
-fn is_conflict(refused: &Transacted) -> bool {
-    match refused {
-        Transacted::InProgress => true,
-        Transacted::Cancelled(reasons) => {
-            reasons.iter().all(|reason| matches!(reason.code, ReasonCode::None | ReasonCode::Conflict))
-        }
-        Transacted::Done { .. } | Transacted::Before | Transacted::OtherRequest => false,
+    /// Reads several items as of one moment, by their tables and encoded keys.
+    ///
+    /// # Errors
+    /// See [`Error`]; nothing was changed.
+    pub async fn get_together(&self, keys: &[(Arc<TableRow>, Vec<u8>)]) -> Result<GotTogether, Error> {
+        check_items(keys.iter().map(|(table, key)| (&**table, key.as_slice())))?;
+        let _begun = self.inner().under_way.begin()?;
+        let timed = self.inner().timing.begin(Operation::Together, keys[0].0.id);
+        let got = self.caller().get_together(keys, self.options()).await;
+        timed.end();
+        self.inner().count_each(keys.iter().map(|(table, _)| &**table), READS, &got);
+        got
     }
 }
 
 /// The error if other transactions are in the way for too long.
 pub(crate) fn in_conflict() -> Error {
-    Error::Conflict { message: "other transactions are under way for the items".to_owned() }
+    Error::Conflict { message: "other transactions are in progress on the items".to_owned() }
 }
 
-/// A number that nobody else has.
-fn new_number() -> u128 {
-    u128::from(random()) << 64 | u128::from(random())
-}
+/// Keeps the trait out of the client's public API.
+struct Host(Client);
 
-/// Nanoseconds since the Unix epoch.
-fn now_ns() -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX)
-}
+impl TransactionHost for Host {
+    type Transport = Inner;
 
-/// Waits before something is tried again; false if there is no time left for that.
-async fn wait(pause: &mut Duration, deadline: Instant) -> bool {
-    let half_us = pause.as_micros() as u64 / 2;
-    let jittered = Duration::from_micros(half_us + random() % (half_us + 1));
-    *pause = (2 * *pause).min(PAUSE_MAX);
-    let is_in_time = Instant::now() + jittered < deadline;
-    if is_in_time {
-        sleep(jittered).await;
+    fn caller(&self) -> Caller<'_, Inner> {
+        self.0.caller()
     }
-    is_in_time
+
+    fn spawn_cleanup(&self, transaction: u128) {
+        let host = Host(self.0.untraced());
+        self.0
+            .inner()
+            .links
+            .spawn(async move { delete_ledger_row(&host, transaction, host.0.options()).await });
+    }
+
+    /// The first transaction that needs the ledger creates it.
+    async fn ledger(&self, options: Options<'_, Inner>) -> Result<Arc<TableRow>, Error> {
+        let mut backoff = Backoff::default();
+        loop {
+            let is_made = match self.0.open_table(LEDGER, || KeyHint::Nothing).await {
+                Ok((_, table)) if table.status == TableStatus::Active => return Ok(table),
+                Ok(_) | Err(Error::TableInUse { .. }) => true,
+                Err(Error::TableNotFound { .. }) => false,
+                Err(error) => return Err(error),
+            };
+            if !is_made {
+                let made = table_row(&self.caller().call(&Control(&MakeLedger {}), options).await?)?;
+                if made.status == TableStatus::Active {
+                    return Ok(Arc::new(made));
+                }
+            }
+            if !backoff.wait(self.caller(), options.deadline).await {
+                // Not that a table is in use: the application's tables are ready.
+                let message = "the transaction ledger is still being created".to_owned();
+                return Err(Error::Unavailable { message });
+            }
+        }
+    }
 }
+
+control_requests!(as RepeatableWrite: MakeLedger => Bytes, answered_row);

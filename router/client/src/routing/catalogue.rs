@@ -3,12 +3,9 @@
 
 use crate::api::page::Part;
 use crate::client::Inner;
-use crate::error::Error;
 use crate::limits::{CATALOGUE_PAUSE_FIRST, RANGE_BYTES_MAX};
-use crate::routing::attempt::Aim;
-use crate::transport::connection::LaneChoice;
 use arc_swap::ArcSwapOption;
-use evenkeel_caller::{Outcome, Replicas, Route, Target};
+use evenkeel_caller::{Caller, Error, Hint, LaneChoice, Outcome, Replicas, Route, Target};
 use evenkeel_expression::{Comparator, Condition, Operand, Path, Test};
 use evenkeel_model::catalogue::{self, RowError, TableRow, TableStatus};
 use evenkeel_model::key::successor;
@@ -90,11 +87,11 @@ impl Holders {
     }
 
     /// Takes note of who leads, after a request that was sent by this route and aimed like this.
-    pub(crate) fn lead(&self, route: &Route, leader: &Target, aim: &Aim) {
+    pub(crate) fn lead(&self, route: &Route, leader: &Target, hint: &Hint) {
         route.replicas.prefer(leader);
         if route.replicas.first().place != leader.place {
             // The members have changed since somebody named them.
-            let others = aim.members.iter().filter(|member| member.place != leader.place);
+            let others = hint.members.iter().filter(|member| member.place != leader.place);
             self.keep(Replicas::new([leader].into_iter().chain(others).cloned().collect()));
         }
     }
@@ -124,13 +121,13 @@ impl Inner {
     ) -> Result<Frame, Error> {
         let late = || Error::Expired { message: "the catalogue request timed out".to_owned() };
         let mut route = self.catalogue(None).await?;
-        let (mut aim, mut failures, mut was_lost) = (Aim::default(), 0, false);
+        let (mut hint, mut failures, mut was_lost) = (Hint::default(), 0, false);
         loop {
-            let link = self.links.link(self.aimed(&aim, &route.replicas));
+            let link = self.links.link(Caller(self).next_replica(&hint, &route.replicas));
             let encode = |id, timeout_us| encode(message, id, timeout_us);
-            let failure = match self.ask(&link, &mut aim, lane, encode, deadline).await {
+            let failure = match Caller(self).attempt(&link, &mut hint, lane, encode, deadline).await {
                 Ok(frame) => {
-                    self.holders.lead(&route, link.target(), &aim);
+                    self.holders.lead(&route, link.target(), &hint);
                     return Ok(frame);
                 }
                 Err(failure) => failure,
@@ -149,7 +146,7 @@ impl Inner {
                     }
                     let found = timeout_at(deadline, self.catalogue(Some(&route))).await;
                     route = found.map_err(|_| late())??;
-                    (aim, failures, was_lost) = (Aim::default(), 0, true);
+                    (hint, failures, was_lost) = (Hint::default(), 0, true);
                 }
                 Outcome::Timeout { .. } => return Err(late()),
                 Outcome::Refusal(_) | Outcome::UnknownRefusal => {
@@ -171,7 +168,7 @@ impl Inner {
         deadline: Instant,
         mut take: impl FnMut(&[u8], &[u8]),
     ) -> Result<Slot, Error> {
-        self.counters.catalogue_reads.add(1);
+        self.state.counters.catalogue_reads.add(1);
         let (upper, mut lower) = (successor(&prefix), prefix);
         let mut applied = Slot(u64::MAX);
         loop {

@@ -5,8 +5,8 @@
 //! some ten rounds, with one question for each.
 
 use crate::api::attributes::Bounds;
-use crate::error::Error;
 use crate::limits::PARTITIONS_ASKED_MAX;
+use evenkeel_caller::Error;
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 

@@ -4,9 +4,8 @@
 //! many at once when they start. So a client has one question about a table under way at a time: whoever comes meanwhile
 //! waits for the next one, whose answer is for all of them.
 
-use crate::error::Error;
 use crate::limits::TABLES_HEARD_MAX;
-use crate::transport::pending::lock;
+use evenkeel_caller::{Error, lock};
 use evenkeel_model::TableId;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};

@@ -3,12 +3,9 @@
 //! them when something in the catalogue has changed.
 
 use crate::client::Inner;
-use crate::error::Error;
 use crate::limits::{CATALOGUE_READ_TIMEOUT, WATCH_TIMEOUT};
 use crate::routing::catalogue::{CATALOGUE_GENERATION, of_table};
-use crate::transport::connection::LaneChoice;
-use crate::transport::pending::lock;
-use evenkeel_caller::Answered;
+use evenkeel_caller::{Answered, Error, LaneChoice, lock};
 use evenkeel_metadata::Map;
 use evenkeel_model::catalogue::{TableRow, nodes_prefix, partitions_prefix, table_key, users_prefix};
 use evenkeel_model::key::successor;

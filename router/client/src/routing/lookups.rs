@@ -9,13 +9,12 @@
 //! look-up says that nobody waits. Then the server lets the answer travel with a later one.
 
 use crate::limits::{LOOK_UPS_AT_ONCE_MAX, LOOK_UPS_WAITING_MAX};
-use crate::routing::attempt::{Failure, connected, microseconds_until, refusal};
 use crate::routing::metadata_servers::Servers;
-use crate::telemetry::statistics::Counters;
+use crate::transport::exchange::{connected, microseconds_until};
 use crate::transport::links::{Link, Links};
-use crate::transport::pending::{Errand, Unanswered, lock};
+use crate::transport::pending::{Errand, Unanswered};
 use bytes::Bytes;
-use evenkeel_caller::{Answered, Effect, Outcome, RouteCache};
+use evenkeel_caller::{Answered, Counters, Effect, Failure, LookupMode, Outcome, RouteCache, lock, refusal};
 use evenkeel_wire::message::{LOOK_UPS_UNAWAITED_US, LookUp, LookUps, LookedUp, Sought};
 use evenkeel_wire::{Frame, RefusalCode, decode, encode};
 use std::fmt::Display;
@@ -25,26 +24,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
-
-/// Which server is asked, and how sure its answer must be.
-#[derive(Clone, Copy)]
-pub(crate) enum Asking<'a> {
-    /// The client's server, by what it knows.
-    Usual,
-    /// The same one, when it has heard of every table that there is.
-    Surely,
-    /// The core at the other end of this link, to which a request of this kind goes; the client's server if that core is none.
-    Beside(&'a Arc<Link>, Effect),
-    /// Another one than this, or than the client's, because what that one has said was of no use.
-    Further(Option<&'a Arc<Link>>),
-}
-
-impl Asking<'_> {
-    /// Whether the server must have heard of every table.
-    pub(crate) fn is_sure(self) -> bool {
-        matches!(self, Asking::Surely)
-    }
-}
 
 /// What was learnt from look-ups, and those that are under way.
 pub(crate) struct Lookups {
@@ -115,17 +94,22 @@ impl Lookups {
 
     /// Asks a metadata server, together with all others who ask it before the message leaves. Nobody has to wait for the
     /// answer: it refreshes the cache by itself.
-    pub(crate) fn ask(self: &Arc<Self>, asking: Asking<'_>, look_up: LookUp<'_>, deadline: Instant) -> Asked {
+    pub(crate) fn ask(
+        self: &Arc<Self>,
+        mode: LookupMode<&Arc<Link>>,
+        look_up: LookUp<'_>,
+        deadline: Instant,
+    ) -> Asked {
         self.counters.lookups.add(1);
         if self.waiting.load(Ordering::Relaxed) >= LOOK_UPS_WAITING_MAX {
             return self.refused();
         }
-        let (server, is_sure) = (self.servers.pick(asking), asking.is_sure());
-        let is_urgent = match asking {
-            Asking::Beside(link, effect) => {
+        let (server, is_sure) = (self.servers.pick(mode), mode.is_consistent());
+        let is_urgent = match mode {
+            LookupMode::Piggyback(link, effect) => {
                 effect == Effect::Read && server.as_ref().is_some_and(|server| Arc::ptr_eq(server, link))
             }
-            Asking::Usual | Asking::Surely | Asking::Further(_) => true,
+            LookupMode::Usual | LookupMode::Consistent | LookupMode::OtherThan(_) => true,
         };
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let mut gathering = lock(&self.gathering);

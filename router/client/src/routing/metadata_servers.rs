@@ -7,11 +7,10 @@
 
 use crate::client::Inner;
 use crate::limits::{CONNECT_TIMEOUT, NODES_ASKED_MAX, SERVERS_ASKED_EVERY, SERVERS_PAUSE};
-use crate::routing::attempt::ask_once;
-use crate::routing::lookups::Asking;
+use crate::transport::exchange::ask_once;
 use crate::transport::links::{Link, Links};
 use arc_swap::ArcSwap;
-use evenkeel_caller::Target;
+use evenkeel_caller::{LookupMode, Target};
 use evenkeel_model::{Place, ShardId};
 use evenkeel_wire::frame::OWNERS_TOLD_FROM;
 use evenkeel_wire::message::{AskMetadata, MetadataServer, MetadataState};
@@ -79,19 +78,19 @@ impl Servers {
     }
 
     /// The way to the server that is to be asked.
-    pub(crate) fn pick(&self, asking: Asking<'_>) -> Option<Arc<Link>> {
+    pub(crate) fn pick(&self, mode: LookupMode<&Arc<Link>>) -> Option<Arc<Link>> {
         let known = self.known.load();
         let own = known.first(|_| true)?;
-        let server = match asking {
-            Asking::Usual | Asking::Surely => own,
-            Asking::Beside(link, _) => {
+        let server = match mode {
+            LookupMode::Usual | LookupMode::Consistent => own,
+            LookupMode::Piggyback(link, _) => {
                 let is_there = known.servers.iter().any(|server| server.is_at(link) && !server.is_left());
                 if is_there && link.is_up() {
                     return Some(link.clone());
                 }
                 own
             }
-            Asking::Further(asked) => {
+            LookupMode::OtherThan(asked) => {
                 let asked = asked.unwrap_or(&own.link);
                 known.first(|server| !server.is_at(asked)).unwrap_or(own)
             }

@@ -3,10 +3,10 @@
 //! Callers of the API must not learn that. So only the admin endpoint tells it, which asks strangers for the name and the
 //! pass of a user. Both travel as plain text, as they do when metrics are read.
 
-use crate::error::SeedFailure;
 use crate::limits::{CONNECT_TIMEOUT, ROUTER_ANSWER_BYTES_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use evenkeel_caller::SeedFailure;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

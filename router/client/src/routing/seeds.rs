@@ -1,11 +1,10 @@
 //! Finding the cluster: any node that answers tells where all nodes and the catalogue are.
 
 use crate::client::Inner;
-use crate::error::{Error, SeedFailure};
 use crate::limits::CONNECT_HEAD_START;
 use crate::routing::router_seed;
 use crate::transport::race::first;
-use evenkeel_caller::{Replicas, Target};
+use evenkeel_caller::{Error, Replicas, SeedFailure, Target};
 use evenkeel_model::ShardId;
 use evenkeel_wire::message::NodeAddress;
 

@@ -4,13 +4,11 @@
 //! An operation includes its retries, so whatever failed is lost to the application, too.
 
 use crate::admin::availability::{AGAIN_AFTER, LOOK_EVERY, now_s};
-use crate::client::{Client, Inner};
+use crate::client::{Client, Inner, random};
 use crate::config::ClientConfig;
-use crate::error::{Blame, Error};
-use crate::routing::call::random;
-use crate::transport::pending::lock;
 use arc_swap::ArcSwap;
 use evenkeel_availability::{Tally, Teller, TellerKind, Windows, is_own};
+use evenkeel_caller::{Blame, Error, lock};
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::TableRow;
 use std::collections::HashMap;

@@ -1,6 +1,6 @@
 //! How long operations take: a histogram for each kind of them.
 
-use crate::transport::pending::lock;
+use evenkeel_caller::lock;
 use evenkeel_model::TableId;
 use hdrhistogram::Histogram;
 use std::sync::Mutex;

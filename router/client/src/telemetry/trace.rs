@@ -1,16 +1,12 @@
 //! Requests that are followed on their way through the cluster, and what the nodes have kept of them.
 
 use crate::client::Client;
-use crate::error::Error;
-use crate::routing::attempt::Failure;
-use crate::transport::pending::lock;
-use bytes::Bytes;
-use evenkeel_caller::{Outcome, Target};
+use evenkeel_caller::{Error, Failure, Outcome, Target, lock};
 use evenkeel_model::{NodeId, ShardId};
 use evenkeel_wire::message::{
-    AskSlowest, FindTrace, KeepTrace, SlowRequest, Slowest, TracePart, TraceParts, TraceStep, Traced,
+    AskSlowest, FindTrace, KeepTrace, SlowRequest, Slowest, TracePart, TraceParts, TraceStep,
 };
-use evenkeel_wire::{Frame, Kind, Message, decode, encode};
+use evenkeel_wire::{Frame, Kind, Message, decode};
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -25,7 +21,7 @@ type Answers = Vec<(NodeId, Result<Frame, String>)>;
 /// A request that is followed. What happens to it on this side is noted here; the nodes that it reaches note the rest.
 #[derive(Debug)]
 pub struct Trace {
-    id: String,
+    pub(crate) id: String,
     began: Instant,
     began_us: u64,
     steps: Mutex<Vec<TraceStep>>,
@@ -57,17 +53,15 @@ impl Trace {
     }
 }
 
-/// Notes that a shard is asked, if anybody follows the request.
-pub(crate) fn note_asked(trace: Option<&Trace>, target: &Target) {
-    let Some(trace) = trace else { return };
+/// Notes that a shard is asked.
+pub(crate) fn note_asked(trace: &Trace, target: &Target) {
     let Target { place, address, .. } = target;
     trace.note(format_args!("node {}, shard {} at {address} is asked", place.node, place.shard));
     *lock(&trace.asked) = Some(target.clone());
 }
 
 /// Notes what has come of that.
-pub(crate) fn note_answer(trace: Option<&Trace>, answer: &Result<Frame, Failure>) {
-    let Some(trace) = trace else { return };
+pub(crate) fn note_answer(trace: &Trace, answer: &Result<Frame, Failure>) {
     match answer {
         Ok(_) => trace.note("it has answered"),
         Err(Failure { outcome: Outcome::Redirect { known: true }, .. }) => trace.note("another node leads"),
@@ -84,14 +78,6 @@ fn shortened(mut steps: Vec<TraceStep>) -> Vec<TraceStep> {
         drop(steps.splice(middle, [left_out]));
     }
     steps
-}
-
-/// The frame of a request, within one that says that it is followed, if it is.
-pub(crate) fn wrap(trace: Option<&Trace>, frame: Bytes, request_id: u64, timeout_us: u64) -> Bytes {
-    match trace {
-        None => frame,
-        Some(trace) => encode(&Traced { id: &trace.id, frame: &frame }, request_id, timeout_us),
-    }
 }
 
 impl Client {

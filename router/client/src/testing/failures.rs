@@ -1,7 +1,7 @@
 //! Failures that a test asks for.
 
 use super::nodes::{Arrived, State};
-use crate::transport::pending::lock;
+use evenkeel_caller::lock;
 use evenkeel_model::PartitionId;
 use evenkeel_wire::message::{Get, Range};
 use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};

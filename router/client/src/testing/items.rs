@@ -2,10 +2,9 @@
 
 use super::data::{CLUSTER, Data, Done, Partition};
 use super::nodes::Arrived;
-use crate::api::encoded::Change;
 use crate::limits::RANGE_BYTES_MAX;
-use crate::transport::pending::lock;
 use bytes::Bytes;
+use evenkeel_caller::{Change, lock};
 use evenkeel_expression::{ConditionView, UpdateView};
 use evenkeel_model::catalogue::{Duties, SettingsChange};
 use evenkeel_model::item::{Wanted, outline, stored_item_bytes};

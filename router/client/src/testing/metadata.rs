@@ -3,7 +3,7 @@
 use super::data::Partition;
 use super::items::{Answer, invalid};
 use super::nodes::Arrived;
-use crate::transport::pending::lock;
+use evenkeel_caller::lock;
 use evenkeel_model::{PartitionId, Place, ShardId, Slot};
 use evenkeel_wire::message::{
     AskLed, CompareMaps, Led, LookUps, MetadataServer, MetadataState, NodeAddress, Whereabouts,

@@ -2,8 +2,8 @@
 
 use super::data::Data;
 use super::failures::{Failure, Request};
-use crate::transport::pending::lock;
 use bytes::Bytes;
+use evenkeel_caller::lock;
 use evenkeel_model::NodeId;
 use evenkeel_wire::message::NodeAddress;
 use evenkeel_wire::{Cutter, Frame, FrameError, Kind, Message, encode, frame};

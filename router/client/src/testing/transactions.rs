@@ -4,7 +4,7 @@
 use super::data::Partition;
 use super::items::{Answer, changed, invalid};
 use super::nodes::Arrived;
-use crate::api::encoded::Change;
+use evenkeel_caller::Change;
 use evenkeel_expression::ConditionView;
 use evenkeel_model::ItemView;
 use evenkeel_wire::message::{

@@ -6,14 +6,13 @@ use crate::limits::{
     LANE_WINDOW_BYTES, PACKETS_UNACKNOWLEDGED_MAX, REQUESTS_IN_FLIGHT_MAX, SILENT_TICKS_MAX,
     SMALL_BODY_BYTES_MAX, WATCH_TICK,
 };
-use crate::telemetry::statistics::Counters;
 use crate::tls::SERVER_NAME;
 use crate::transport::endpoint::{Endpoint, Lane, Line};
 use crate::transport::identity::ClientTls;
-use crate::transport::pending::{Errand, Lost, lock};
+use crate::transport::pending::{Errand, Lost};
 use crate::transport::race::first;
 use bytes::Bytes;
-use evenkeel_caller::Target;
+use evenkeel_caller::{Counters, LaneChoice, Target, lock};
 use evenkeel_model::{ClusterId, Place};
 use evenkeel_wire::message::{ArchivedWelcome, Hello, NodeAddress, Ping, Welcome};
 use evenkeel_wire::{
@@ -29,15 +28,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, sleep_until, timeout};
-
-/// Which lane a request takes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LaneChoice {
-    /// The small lane, unless the body is large.
-    BySize,
-    /// The bulk lane: the answer is expected to be large.
-    Bulk,
-}
 
 /// What a node said about itself and its cluster.
 #[derive(Clone, Debug)]

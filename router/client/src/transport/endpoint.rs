@@ -19,9 +19,9 @@ mod tests;
 
 pub(crate) use handle::{Lane, Line};
 
-use crate::telemetry::statistics::Counters;
 use commands::{Dial, Order, Orders};
 use driver::Turns;
+use evenkeel_caller::Counters;
 use quinn::{AsyncUdpSocket, ClientConfig};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::future::poll_fn;

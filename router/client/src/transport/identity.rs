@@ -2,8 +2,8 @@
 
 use crate::file::{ClientFileError, TlsFiles, read};
 use crate::tls::{TlsError, client_config};
-use crate::transport::pending::lock;
 use arc_swap::ArcSwap;
+use evenkeel_caller::lock;
 use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex};

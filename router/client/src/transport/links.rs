@@ -7,9 +7,8 @@
 use crate::limits::SUSPICION;
 use crate::tls::{METADATA_SERVER_NAME, SERVER_NAME};
 use crate::transport::connection::{ConnectFailure, Connection, Dialer};
-use crate::transport::pending::lock;
 use arc_swap::{ArcSwap, ArcSwapOption};
-use evenkeel_caller::Target;
+use evenkeel_caller::{Target, lock};
 use evenkeel_model::Place;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -5,12 +5,13 @@
 //! abandoned finds another number, and is dropped.
 
 use bytes::Bytes;
+use evenkeel_caller::lock;
 use evenkeel_wire::Frame;
 use std::future::Future;
 use std::mem;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -19,11 +20,6 @@ use tokio::time::Instant;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Lost(pub(crate) Arc<str>);
-
-/// Locks a mutex whose data is valid whenever it is unlocked, even after a panic.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// A request without a task of its own. The endpoint's task asks for its frame at the last moment, and hands it the answer.
 pub(crate) trait Errand: Send + Sync {

@@ -1,4 +1,4 @@
-//! Several futures at once, in the task of whoever waits for them.
+//! Staggered connection attempts, of which the first success counts.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -6,26 +6,6 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 use tokio::time::timeout;
-
-/// A future, and what it has yielded.
-type Running<F> = (Pin<Box<F>>, Option<<F as Future>::Output>);
-
-/// Runs futures side by side, and yields their results in order.
-pub(crate) async fn all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
-    let mut running: Vec<Running<F>> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
-    poll_fn(|context| {
-        let mut ended = Poll::Ready(());
-        for (future, output) in running.iter_mut().filter(|(_, output)| output.is_none()) {
-            match future.as_mut().poll(context) {
-                Poll::Ready(yielded) => *output = Some(yielded),
-                Poll::Pending => ended = Poll::Pending,
-            }
-        }
-        ended
-    })
-    .await;
-    running.into_iter().map(|(_, output)| output.expect("all have ended")).collect()
-}
 
 /// Runs futures until one succeeds. The next one begins when another has failed, or when the last one has run for so long.
 ///

@@ -226,7 +226,7 @@ async fn tables_in_use_go_on_without_metadata_servers_and_others_when_one_is_bac
     match client.get("unused", key("a")).await {
         Err(error @ Error::Unavailable { .. }) => {
             let text = error.to_string();
-            assert!(text.contains("no metadata server answers; tables in use go on"), "{text}");
+            assert!(text.contains("no metadata server answers; cached routes still work"), "{text}");
         }
         other => panic!("{other:?}"),
     }

@@ -177,9 +177,9 @@ async fn what_no_transaction_may_be_is_refused_before_anything_is_sent() {
         all.put("spread", &serde_json::json!({ "pk": at.to_string(), "v": "x".repeat(400_000) }))
     });
     let cases = [
-        (client.transaction(), "a transaction has 1 to 100 items, not 0"),
-        (many, "a transaction has 1 to 100 items, not 101"),
-        (put_all(&client, 1).delete("spread", "a"), "a transaction has each item only once"),
+        (client.transaction(), "a transaction must have 1 to 100 items, not 0"),
+        (many, "a transaction must have 1 to 100 items, not 101"),
+        (put_all(&client, 1).delete("spread", "a"), "a transaction may include each item only once"),
         (large, "the items of a transaction have 4400"),
     ];
     for (transaction, expected) in cases {

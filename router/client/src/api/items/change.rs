@@ -2,14 +2,13 @@
 
 use super::Items;
 use super::condition::Condition;
-use super::fault::ItemFault;
 use super::key::ItemKey;
 use super::update::{Changes, UpdateItem};
 use crate::api::attributes::{encode_checked, item_key};
-use crate::api::encoded::{Change, Terms, Written};
+use crate::api::encoded::Terms;
 use crate::api::named_table::with_table;
 use crate::api::table_lookup::KeyHint;
-use crate::error::Error;
+use evenkeel_caller::{Change, Error, ItemFault, Written};
 use evenkeel_model::item::Wanted;
 use evenkeel_model::{Attributes, KeySchema, encode_item};
 
@@ -42,7 +41,7 @@ macro_rules! on_terms {
             /// Writes only if the stored item meets this condition; otherwise the write fails as
             /// [`Error::ConditionFailed`]. Of several conditions all must hold.
             pub fn when(mut self, condition: Condition) -> $write {
-                self.demands.condition = Condition::all(self.demands.condition, condition);
+                self.demands.condition = Condition::join_all(self.demands.condition, condition);
                 self
             }
 

@@ -4,9 +4,8 @@
 //! attribute("ship").equals("Meteor").and(attribute("cargo").entry("tons").at_most(40))
 //! ```
 
-use super::fault::ItemFault;
 use super::value::ToValue;
-use crate::error::Error;
+use evenkeel_caller::{Error, ItemFault};
 use evenkeel_expression::{
     Comparator, Condition as Program, ConditionView, Logic, OPERATORS_MAX, Operand, Path, Step, Test,
 };
@@ -215,7 +214,7 @@ impl Condition {
     }
 
     /// What must hold if one more condition does, too.
-    pub(super) fn all(before: Option<Condition>, more: Condition) -> Option<Condition> {
+    pub(super) fn join_all(before: Option<Condition>, more: Condition) -> Option<Condition> {
         Some(match before {
             Some(before) => before.and(more),
             None => more,

@@ -2,12 +2,10 @@
 
 use super::Items;
 use super::key::ItemKey;
-use crate::api::encoded::Consistency;
 use crate::api::named_table::with_table;
-use crate::api::page::StoredItem;
 use crate::api::table_lookup::KeyHint;
-use crate::api::transactions::{GotTogether, in_conflict};
-use crate::error::Error;
+use crate::api::transactions::in_conflict;
+use evenkeel_caller::{Consistency, Error, GotTogether, StoredItem};
 use tokio::task::JoinSet;
 
 /// Most requests of one batch under way at once.

@@ -3,7 +3,7 @@
 use super::value::Binary;
 use crate::api::attributes::{SortCondition, check_key_value, exact_key, misfit};
 use crate::api::table_lookup::KeyHint;
-use crate::error::Error;
+use evenkeel_caller::Error;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::limits::{PARTITION_KEY_BYTES_MAX, SORT_KEY_BYTES_MAX};
 use evenkeel_model::{Attributes, KeyFault, KeySchema, KeyValue, Number};

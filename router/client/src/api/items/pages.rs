@@ -7,14 +7,14 @@ use crate::api::attributes::{
     Bounds, PageKey, Query, SortCondition, begin_after, begin_hint, check_query, query_bounds,
     query_bounds_in,
 };
-use crate::api::encoded::{Consistency, RangeRequest};
+use crate::api::encoded::RangeRequest;
 use crate::api::indexes::find_index;
 use crate::api::named_table::with_table;
-use crate::api::page::{ItemPage, StoredItem};
+use crate::api::page::ItemPage;
 use crate::api::table_lookup::KeyHint;
 use crate::client::Client;
-use crate::error::Error;
 use crate::limits::{PAGE_ITEMS_MAX, RANGE_BYTES_MAX};
+use evenkeel_caller::{Consistency, Error, StoredItem};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::duties::index_table;
 use evenkeel_model::index::in_local_index;
@@ -107,7 +107,7 @@ macro_rules! reads_of_many {
             /// Leaves out items that do not meet this condition. They are read all the same, which takes its time. Of
             /// several conditions all must hold.
             pub fn filter(mut self, condition: Condition) -> $request {
-                self.many.filter = Condition::all(self.many.filter, condition);
+                self.many.filter = Condition::join_all(self.many.filter, condition);
                 self
             }
 

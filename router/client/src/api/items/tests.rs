@@ -1,8 +1,9 @@
 //! What serde writes into items and reads from them, and keys against tables.
 
-use super::{Binary, Decimal, ItemFault, Set, ToItem, ToKey, ToValue};
-use crate::api::page::StoredItem;
+use super::key::ToKey;
+use super::{Binary, Decimal, ItemFault, Set, ToItem, ToValue};
 use crate::api::table_lookup::KeyHint;
+use evenkeel_caller::StoredItem;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{
     AttributeValue, Attributes, ItemView, KeyAttribute, KeySchema, KeyType, KeyValue, Number, encode_item,

@@ -2,17 +2,14 @@
 
 use super::change::Deed;
 use super::condition::Condition;
-use super::fault::ItemFault;
 use super::key::{ItemKey, ToKey};
 use super::update::UpdateItem;
 use super::value::ToItem;
 use crate::api::named_table::is_by_table;
 use crate::api::table_lookup::KeyHint;
-use crate::api::transactions::{
-    Transact, TransactKind, TransactName, TransactReason, Transacted, in_conflict,
-};
+use crate::api::transactions::in_conflict;
 use crate::client::Client;
-use crate::error::Error;
+use evenkeel_caller::{Error, ItemFault, Transact, TransactKind, TransactName, TransactReason, Transacted};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_wire::message::ReasonCode;
 use std::fmt;
@@ -123,7 +120,7 @@ impl Transaction {
     /// Adds a condition to the action before this: the stored item must meet it.
     pub fn when(mut self, condition: Condition) -> Transaction {
         if let Some(action) = self.actions.last_mut() {
-            action.condition = Condition::all(action.condition.take(), condition);
+            action.condition = Condition::join_all(action.condition.take(), condition);
         }
         self
     }

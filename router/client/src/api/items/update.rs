@@ -3,11 +3,10 @@
 use super::Items;
 use super::change::Demands;
 use super::condition::{AttributePath, check_program, shown};
-use super::fault::ItemFault;
 use super::key::ItemKey;
 use super::value::ToValue;
 use crate::api::attributes::check_name;
-use crate::error::Error;
+use evenkeel_caller::{Error, ItemFault};
 use evenkeel_expression::{Action, Path, SetOperand, Update, UpdateView};
 use evenkeel_model::{AttributeValue, KeySchema};
 

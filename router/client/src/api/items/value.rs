@@ -1,7 +1,7 @@
 //! Attribute values and items from Rust's own types, and wrappers for what serde has no word for.
 
-use super::fault::ItemFault;
-use super::write::{NUMBER, SET, ValueWriter};
+use super::write::{SET, ValueWriter};
+use evenkeel_caller::{ItemFault, NUMBER};
 use evenkeel_model::value::sorted_by_name;
 use evenkeel_model::{Attribute, AttributeValue, Attributes, KeyValue, Number};
 use serde::de::{self, Deserialize, Deserializer, SeqAccess, Visitor};

@@ -3,8 +3,8 @@
 //! Structs and maps become maps, sequences and tuples lists, `None` and unit NULL. Variants of enums are named as in
 //! JSON: a string, or a map whose one entry has the variant's name.
 
-use super::fault::ItemFault;
 use super::value::set_of;
+use evenkeel_caller::{ItemFault, NUMBER};
 use evenkeel_model::value::sorted_by_name;
 use evenkeel_model::{Attribute, AttributeValue, Number};
 use serde::ser::{
@@ -15,8 +15,6 @@ use std::fmt;
 
 /// The name of the newtype around what shall be a set.
 pub(super) const SET: &str = "$evenkeel::Set";
-/// The name of the newtype around the text of a number.
-pub(super) const NUMBER: &str = "$evenkeel::Number";
 
 type Made = Result<AttributeValue, ItemFault>;
 

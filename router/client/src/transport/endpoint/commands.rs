@@ -2,8 +2,9 @@
 //! together.
 
 use super::handle::{Lane, Line};
-use crate::transport::pending::{Errand, lock};
+use crate::transport::pending::Errand;
 use bytes::Bytes;
+use evenkeel_caller::lock;
 use quinn::ClientConfig;
 use std::mem;
 use std::net::SocketAddr;

@@ -1,9 +1,9 @@
 //! A connection as its users hold it: what they share with the endpoint's task.
 
 use super::commands::{Order, Orders};
-use crate::telemetry::statistics::Counters;
 use crate::transport::pending::{Errand, Pending};
 use bytes::Bytes;
+use evenkeel_caller::Counters;
 use quinn_proto::ConnectionHandle;
 use std::fmt::Display;
 use std::pin::pin;

@@ -5,13 +5,9 @@
 //! token alone. The row counts the requests that may have committed under it; at zero the token is free again.
 
 use super::ledger::Write;
-use super::{Transact, TransactName, hash_actions, now_ns};
-use crate::api::encoded::Change;
-use crate::api::items::{ToValue, attribute};
-use crate::client::Client;
-use crate::error::Error;
-use crate::routing::call::{Manner, random};
-use evenkeel_expression::{Action, Path, Update};
+use super::{Transact, TransactName, hash_actions};
+use crate::{Change, Error, Options, TransactionHost, Transport};
+use evenkeel_expression::{Action, Comparator, Condition, Logic, Operand, Path, Test, Update};
 use evenkeel_model::catalogue::duties::ledger::{GONE_AT, ID};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::limits::TOKENS_KEPT_MS;
@@ -27,9 +23,9 @@ const HOLDERS: &str = "holders";
 const NONCE: &str = "nonce";
 
 /// One request's hold on a token. Dropping it leaves the token bound until the row expires.
-pub(super) struct Claim<'a> {
-    client: &'a Client,
-    manner: Manner<'a>,
+pub(super) struct Claim<'a, H: TransactionHost> {
+    host: &'a H,
+    options: Options<'a, H::Transport>,
     id: Vec<u8>,
     nonce: u64,
 }
@@ -45,21 +41,21 @@ struct Row {
     hash_by_name: u64,
 }
 
-impl<'a> Claim<'a> {
+impl<'a, H: TransactionHost> Claim<'a, H> {
     /// Claims the token, or joins the claim of an identical request. Returns `None` if a different request holds it.
     ///
     /// # Errors
     /// Never [`Error::OutcomeUnknown`]: no item has been written yet.
     pub(super) async fn acquire(
-        client: &'a Client,
-        manner: Manner<'a>,
+        host: &'a H,
+        options: Options<'a, H::Transport>,
         name: TransactName,
         actions: &[Transact],
-    ) -> Result<Option<Claim<'a>>, Error> {
+    ) -> Result<Option<Claim<'a, H>>, Error> {
         let hash_by_name = hash_actions(actions, |hash, table| hash.update(table.name.as_bytes()));
-        let own = Row { nonce: random(), hash: name.hash, hash_by_name };
+        let own = Row { nonce: host.caller().0.random(), hash: name.hash, hash_by_name };
         let id = [&[ID_PREFIX][..], &name.token.to_be_bytes()].concat();
-        let mut claim = Claim { client, manner, id, nonce: own.nonce };
+        let mut claim = Claim { host, options, id, nonce: own.nonce };
         match claim.create_or_join(&own).await {
             Ok(is_held) => Ok(is_held.then_some(claim)),
             Err(Error::OutcomeUnknown { message }) => Err(Error::Unavailable { message }),
@@ -98,7 +94,7 @@ impl<'a> Claim<'a> {
     }
 
     async fn create(&self, row: &Row) -> Result<(), Error> {
-        let now_s = Duration::from_nanos(now_ns()).as_secs();
+        let now_s = Duration::from_nanos(self.host.caller().0.wall_ns()).as_secs();
         let numbers = [
             (NONCE, row.nonce),
             ("hash", row.hash),
@@ -108,16 +104,26 @@ impl<'a> Claim<'a> {
         ];
         let numbers = numbers.map(|(name, number)| (name, AttributeValue::N(number.into())));
         let item = encode_item(&numbers.into_iter().chain([self.id_attribute()]).collect());
-        let is_over = attribute(HOLDERS).equals(0).or(attribute(GONE_AT).less_than(now_s));
-        self.write(Change::Put(&item), attribute(ID).is_missing().or(is_over).encode()?).await
+        let mut is_free = Condition::absent(ID);
+        for (name, comparator, number) in
+            [(HOLDERS, Comparator::Equal, 0), (GONE_AT, Comparator::Less, now_s)]
+        {
+            let value = Operand::Value(AttributeValue::N(number.into()));
+            is_free.test(Test::Compare(comparator, Operand::Path(Path::attribute(name)), value));
+            is_free.combine(Logic::Or);
+        }
+        self.write(Change::Put(&item), is_free.encode()).await
     }
 
     async fn add_holders(&self, nonce: u64, count: i64) -> Result<(), Error> {
-        let add = Action::Add(Path::attribute(HOLDERS), count.into_value()?);
+        let add = Action::Add(
+            Path::attribute(HOLDERS),
+            AttributeValue::N(count.to_string().parse().map_err(Error::internal)?),
+        );
         let program = Update { operands: Vec::new(), actions: vec![add] }.encode();
         let key_item = encode_item(&Attributes::from_iter([self.id_attribute()]));
         let change = Change::Update { program: &program, key_item: &key_item };
-        self.write(change, attribute(NONCE).equals(nonce).encode()?).await
+        self.write(change, Condition::equals(NONCE, AttributeValue::N(nonce.into())).encode()).await
     }
 
     fn id_attribute(&self) -> (&'static str, AttributeValue) {
@@ -126,6 +132,6 @@ impl<'a> Claim<'a> {
 
     async fn write(&self, change: Change<'_>, condition: Vec<u8>) -> Result<(), Error> {
         let key = encode_key(&KeyValue::B(self.id.clone()), None);
-        Write { key, change, condition: Some(condition) }.carry_out(self.client, self.manner).await
+        Write { key, change, condition: Some(condition) }.run(self.host, self.options).await
     }
 }

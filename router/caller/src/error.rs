@@ -1,8 +1,6 @@
 //! What can go wrong with an operation, and whose fault it was.
 
-use crate::api::page::StoredItem;
-use crate::file::ClientFileError;
-use evenkeel_caller::GiveUp;
+use crate::{GiveUp, StoredItem};
 use evenkeel_wire::RefusalCode;
 use std::fmt;
 
@@ -179,17 +177,6 @@ pub enum Blame {
     Network,
 }
 
-/// Why [`Client::from_file`](crate::Client::from_file) has made no client.
-#[derive(Debug, thiserror::Error)]
-pub enum ConnectError {
-    /// The file, or one that it names, cannot be used.
-    #[error(transparent)]
-    File(#[from] ClientFileError),
-    /// The cluster cannot be used.
-    #[error(transparent)]
-    Cluster(#[from] Error),
-}
-
 /// What happened with one seed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{address}: {reason}")]
@@ -258,16 +245,19 @@ impl Error {
         }
     }
 
-    pub(crate) fn internal(message: impl fmt::Display) -> Error {
+    #[doc(hidden)]
+    pub fn internal(message: impl fmt::Display) -> Error {
         Error::Internal { message: message.to_string() }
     }
 
-    pub(crate) fn invalid(message: impl Into<String>) -> Error {
+    #[doc(hidden)]
+    pub fn invalid(message: impl Into<String>) -> Error {
         Error::Invalid { message: message.into() }
     }
 
     /// The error of a refusal that settles the call.
-    pub(crate) fn refused(code: Option<RefusalCode>, message: String) -> Error {
+    #[doc(hidden)]
+    pub fn refused(code: Option<RefusalCode>, message: String) -> Error {
         use RefusalCode as Code;
         match code {
             Some(Code::TableExists) => Error::TableExists { message },

@@ -14,19 +14,22 @@ pub struct ItemFault {
 }
 
 impl ItemFault {
-    pub(super) fn new(reason: impl fmt::Display) -> ItemFault {
+    #[doc(hidden)]
+    pub fn new(reason: impl fmt::Display) -> ItemFault {
         ItemFault { attribute: String::new(), reason: reason.to_string() }
     }
 
     /// The fault, seen from outside of the attribute or entry of this name.
-    pub(super) fn under(self, name: &str) -> ItemFault {
+    #[doc(hidden)]
+    pub fn under(self, name: &str) -> ItemFault {
         let inner = self.attribute;
         let dot = if inner.is_empty() || inner.starts_with('[') { "" } else { "." };
         ItemFault { attribute: format!("{name}{dot}{inner}"), ..self }
     }
 
     /// The fault, seen from outside of the list that has it at this place.
-    pub(super) fn at(self, place: usize) -> ItemFault {
+    #[doc(hidden)]
+    pub fn at(self, place: usize) -> ItemFault {
         self.under(&format!("[{place}]"))
     }
 }

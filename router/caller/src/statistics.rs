@@ -19,14 +19,16 @@ macro_rules! counters {
             }
         }
 
+        /// The live counters behind [`ClientStatistics`].
         #[derive(Debug, Default)]
-        pub(crate) struct Counters {
-            $(pub(crate) $name: Counter,)*
-            $(pub(crate) $hedge_name: Counter,)*
+        pub struct Counters {
+            $($(#[$doc])* pub $name: Counter,)*
+            $($(#[$hedge_doc])* pub $hedge_name: Counter,)*
         }
 
         impl Counters {
-            pub(crate) fn snapshot(&self) -> ClientStatistics {
+            /// Their current values.
+            pub fn snapshot(&self) -> ClientStatistics {
                 ClientStatistics {
                     $($name: self.$name.get(),)*
                     $($hedge_name: self.$hedge_name.get(),)*
@@ -81,14 +83,14 @@ counters!(
 
 /// A number that only rises.
 #[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
+pub struct Counter(AtomicU64);
 
 impl Counter {
-    pub(crate) fn add(&self, count: u64) {
+    pub fn add(&self, count: u64) {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
-    pub(crate) fn get(&self) -> u64 {
+    pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }

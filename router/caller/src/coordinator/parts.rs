@@ -2,23 +2,19 @@
 
 use super::attempt::Attempt;
 use super::{Transact, TransactKind, TransactReason};
-use crate::api::encoded::{Owner, stored};
-use crate::api::page::StoredItem;
-use crate::routing::call::{Request, Seeks};
-use crate::transport::connection::LaneChoice;
+use crate::{Destination, Effect, Request, Route, StoredItem, TransactionHost, stored};
 use bytes::Bytes;
-use evenkeel_caller::{Effect, Route};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_wire::message::{
     ActionKind, ArchivedVersioned, Done, Finish, FoundTogether, GetTogether, Prepare, Prepared,
-    PreparedState, Sought, TransactAction,
+    PreparedState, TransactAction,
 };
 use evenkeel_wire::{DecodeError, Frame, decode, encode};
 use std::sync::Arc;
 
 /// Has a partition prepare its part, or write it if there is no other one.
-pub(super) struct PreparePart<'a> {
-    pub(super) attempt: &'a Attempt<'a>,
+pub(super) struct PreparePart<'a, H: TransactionHost> {
+    pub(super) attempt: &'a Attempt<'a, H>,
     /// The places of its actions.
     pub(super) places: &'a [usize],
 }
@@ -53,29 +49,23 @@ impl Transact {
     }
 }
 
-impl PreparePart<'_> {
+impl<H: TransactionHost> PreparePart<'_, H> {
     fn actions(&self) -> impl Iterator<Item = &Transact> {
         self.places.iter().map(|place| &self.attempt.actions[*place])
     }
 }
 
-impl Request for PreparePart<'_> {
-    type Route = Owner;
+impl<H: TransactionHost> Request for PreparePart<'_, H> {
     type Answer = Answer;
     // What is prepared under a number is not prepared twice, and what is written at once has a name.
     const EFFECT: Effect = Effect::RepeatableWrite;
-    const LANE: LaneChoice = LaneChoice::BySize;
 
-    fn seeks(&self) -> Seeks<'_> {
-        self.attempt.actions[self.places[0]].part().seeks()
+    fn destination(&self) -> Destination<'_> {
+        self.attempt.actions[self.places[0]].part().destination()
     }
 
-    fn route(&self, route: &Route) -> Owner {
-        route.into()
-    }
-
-    fn encode(&self, route: &Owner, request_id: u64, timeout_us: u64) -> Bytes {
-        let Owner { partition, generation } = *route;
+    fn encode(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
+        let Route { partition, generation, .. } = *route;
         let prepare = Prepare {
             partition,
             generation,
@@ -89,7 +79,7 @@ impl Request for PreparePart<'_> {
         encode(&prepare, request_id, timeout_us)
     }
 
-    fn read(&self, _: &Owner, frame: &Frame) -> Result<Answer, DecodeError> {
+    fn read(&self, _: &Route, frame: &Frame) -> Result<Answer, DecodeError> {
         let prepared = decode::<Prepared>(frame)?;
         let reasons = prepared.reasons.iter().map(|reason| TransactReason {
             code: (&reason.code).into(),
@@ -115,27 +105,21 @@ pub(super) struct FinishPart<'a> {
 }
 
 impl Request for FinishPart<'_> {
-    type Route = Owner;
     type Answer = ();
     const EFFECT: Effect = Effect::RepeatableWrite;
-    const LANE: LaneChoice = LaneChoice::BySize;
 
-    fn seeks(&self) -> Seeks<'_> {
-        self.action.part().seeks()
+    fn destination(&self) -> Destination<'_> {
+        self.action.part().destination()
     }
 
-    fn route(&self, route: &Route) -> Owner {
-        route.into()
-    }
-
-    fn encode(&self, route: &Owner, request_id: u64, timeout_us: u64) -> Bytes {
-        let Owner { partition, generation } = *route;
+    fn encode(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
+        let Route { partition, generation, .. } = *route;
         let FinishPart { action, number: transaction, commits, decided } = *self;
         let finish = Finish { partition, generation, transaction, commits, decided, key: &action.key };
         encode(&finish, request_id, timeout_us)
     }
 
-    fn read(&self, _: &Owner, frame: &Frame) -> Result<(), DecodeError> {
+    fn read(&self, _: &Route, frame: &Frame) -> Result<(), DecodeError> {
         decode::<Done>(frame).map(drop)
     }
 }
@@ -156,27 +140,21 @@ pub(super) struct FoundPart {
 }
 
 impl Request for ReadPart<'_> {
-    type Route = Owner;
     type Answer = FoundPart;
     const EFFECT: Effect = Effect::Read;
-    const LANE: LaneChoice = LaneChoice::BySize;
 
-    fn seeks(&self) -> Seeks<'_> {
+    fn destination(&self) -> Destination<'_> {
         let (table, key) = &self.keys[self.places[0]];
-        Seeks { table, sought: Sought::Owner, key }
+        Destination::owner(table, key)
     }
 
-    fn route(&self, route: &Route) -> Owner {
-        route.into()
-    }
-
-    fn encode(&self, route: &Owner, request_id: u64, timeout_us: u64) -> Bytes {
-        let Owner { partition, generation } = *route;
+    fn encode(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
+        let Route { partition, generation, .. } = *route;
         let keys = self.places.iter().map(|place| self.keys[*place].1.clone()).collect();
         encode(&GetTogether { partition, generation, keys }, request_id, timeout_us)
     }
 
-    fn read(&self, _: &Owner, frame: &Frame) -> Result<FoundPart, DecodeError> {
+    fn read(&self, _: &Route, frame: &Frame) -> Result<FoundPart, DecodeError> {
         let found = decode::<FoundTogether>(frame)?;
         let read =
             |item: &ArchivedVersioned<'_>| (u64::from(item.version), stored(frame, item.item.as_deref()));

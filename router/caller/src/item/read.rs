@@ -2,8 +2,7 @@
 //! borrowed from them.
 
 use super::fault::ItemFault;
-use super::write::NUMBER;
-use crate::api::page::StoredItem;
+use super::{NUMBER, StoredItem};
 use evenkeel_model::{ArchivedAttribute, ArchivedAttributeValue, Attributes, Number};
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{

@@ -1,32 +1,22 @@
 //! The row by which a transaction over several partitions is decided. It stands in a hidden table, which the first one has
 //! made.
 
+use super::Backoff;
 use super::attempt::Attempt;
-use super::{PAUSE_FIRST, now_ns, wait};
-use crate::admin::tables::{answered_row, control_requests, table_row};
-use crate::api::encoded::{Change, Consistency, GetItem, WriteAnswer, WriteItem};
-use crate::api::table_lookup::KeyHint;
-use crate::client::Client;
-use crate::error::Error;
-use crate::routing::call::Manner;
-use bytes::Bytes;
-use evenkeel_caller::Heard;
+use crate::{Change, Consistency, Error, GetItem, Heard, Options, TransactionHost, Transport, WriteItem};
 use evenkeel_expression::{Action, Condition, Path, SetOperand, Update};
-use evenkeel_model::catalogue::duties::LEDGER;
 use evenkeel_model::catalogue::duties::ledger::{self, LedgerRow, State};
-use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::ITEM_BYTES_MAX;
 use evenkeel_model::{AttributeValue, Number, encode_item};
-use evenkeel_wire::message::{self, MakeLedger, Terms};
-use std::sync::Arc;
+use evenkeel_wire::message::Terms;
 use std::time::Duration;
 
 /// The decision makes a row larger, and must never be rejected for its size: the items would stay locked.
 const PENDING_ROW_BYTES_MAX: u64 = ITEM_BYTES_MAX as u64 - 256;
 
 /// Writes the row, as pending.
-pub(super) async fn open(attempt: &Attempt<'_>) -> Result<Heard, Error> {
+pub(super) async fn open(attempt: &Attempt<'_, impl TransactionHost>) -> Result<Heard, Error> {
     let group = |places: &Vec<usize>| {
         let first = &attempt.actions[places[0]];
         (first.table.name.clone(), first.key.clone())
@@ -36,7 +26,7 @@ pub(super) async fn open(attempt: &Attempt<'_>) -> Result<Heard, Error> {
         state: State::Pending,
         groups: attempt.groups.iter().map(group).collect(),
         time: attempt.time,
-        gone_at: Duration::from_nanos(now_ns()).as_secs() + ledger::KEPT_SECONDS,
+        gone_at: Duration::from_nanos(attempt.host.caller().0.wall_ns()).as_secs() + ledger::KEPT_SECONDS,
     };
     let item = encode_item(&row.to_attributes());
     let row_bytes = stored_item_bytes(&item);
@@ -52,23 +42,26 @@ pub(super) async fn open(attempt: &Attempt<'_>) -> Result<Heard, Error> {
         change: Change::Put(&item),
         condition: Some(Condition::absent(ledger::ID).encode()),
     };
-    write.carry_out(attempt.client, attempt.manner).await.map(|()| Heard::Done)
+    write.run(attempt.host, attempt.options).await.map(|()| Heard::Done)
 }
 
 /// Writes into the row that the transaction is committed, unless somebody has cancelled it.
-pub(super) async fn decide(attempt: &Attempt<'_>, decided: u64) -> Result<Heard, Error> {
+pub(super) async fn decide(
+    attempt: &Attempt<'_, impl TransactionHost>,
+    decided: u64,
+) -> Result<Heard, Error> {
     let mut update = Update::set(ledger::STATE, State::Committed.value());
     let time = update.operand(SetOperand::Value(AttributeValue::N(Number::from(decided))));
     update.actions.push(Action::Set(Path::attribute(ledger::DECIDED), time));
     let (program, key_item) = (update.encode(), encode_item(&ledger::key_attributes(attempt.number)));
-    let (mut may_be_done, mut pause) = (false, PAUSE_FIRST);
+    let (mut may_be_done, mut backoff) = (false, Backoff::default());
     loop {
         let write = Write {
             key: ledger::key(attempt.number),
             change: Change::Update { program: &program, key_item: &key_item },
             condition: Some(Condition::equals(ledger::STATE, State::Pending.value()).encode()),
         };
-        let error = match write.carry_out(attempt.client, attempt.manner).await {
+        let error = match write.run(attempt.host, attempt.options).await {
             Ok(()) => return Ok(Heard::Decided(true)),
             // Nobody else commits it.
             Err(Error::ConditionFailed { .. }) if !may_be_done => return Ok(Heard::Decided(false)),
@@ -88,29 +81,30 @@ pub(super) async fn decide(attempt: &Attempt<'_>, decided: u64) -> Result<Heard,
         if let Some(heard) = row.ok().and_then(Heard::of_row) {
             return Ok(heard);
         }
-        if !wait(&mut pause, attempt.manner.deadline).await {
+        if !backoff.wait(attempt.host.caller(), attempt.options.deadline).await {
             return Err(error);
         }
     }
 }
 
 /// What the row says; nothing if it is gone.
-async fn state(attempt: &Attempt<'_>) -> Result<Option<State>, Error> {
-    let Attempt { client, manner, number, .. } = *attempt;
-    let (table, key) = (client.ledger(manner).await?, ledger::key(number));
+async fn state(attempt: &Attempt<'_, impl TransactionHost>) -> Result<Option<State>, Error> {
+    let Attempt { host, options, number, .. } = *attempt;
+    let (table, key) = (host.ledger(options).await?, ledger::key(number));
     let get = GetItem { table: &table, key: &key, consistency: Consistency::Strong };
-    let Some(found) = client.inner().followed(&get, manner).await? else { return Ok(None) };
+    let Some(found) = host.caller().call(&get, options).await? else { return Ok(None) };
     let row = found.view().map_err(Error::internal)?.to_attributes();
     LedgerRow::from_attributes(&row).map(|row| Some(row.state)).map_err(Error::internal)
 }
 
-/// Deletes the row. Nobody waits for it: if it stays, the cluster deletes it a day later.
-pub(super) fn close(attempt: &Attempt<'_>) {
-    let (client, number) = (attempt.client.untraced(), attempt.number);
-    attempt.client.inner().links.spawn(async move {
-        let write = Write { key: ledger::key(number), change: Change::Delete, condition: None };
-        let _ = write.carry_out(&client, client.manner()).await;
-    });
+/// Deletes the row of a finished transaction. If that fails, the cluster deletes it a day later.
+pub async fn delete_ledger_row<H: TransactionHost>(
+    host: &H,
+    transaction: u128,
+    options: Options<'_, H::Transport>,
+) {
+    let write = Write { key: ledger::key(transaction), change: Change::Delete, condition: None };
+    let _ = write.run(host, options).await;
 }
 
 /// A write of a ledger row. It is applied once, however often it is retried.
@@ -121,46 +115,15 @@ pub(super) struct Write<'a> {
 }
 
 impl Write<'_> {
-    pub(super) async fn carry_out(self, client: &Client, manner: Manner<'_>) -> Result<(), Error> {
-        let table = client.ledger(manner).await?;
-        let named = client.inner().tokens.begin();
+    pub(super) async fn run<H: TransactionHost>(
+        self,
+        host: &H,
+        options: Options<'_, H::Transport>,
+    ) -> Result<(), Error> {
+        let table = host.ledger(options).await?;
         let condition = self.condition.as_deref();
-        let attempt = message::Attempt::First(named.token());
-        let terms = Terms { attempt, condition, return_old_on_failure: true, ..Terms::default() };
+        let terms = Terms { condition, return_old_on_failure: true, ..Terms::default() };
         let write = WriteItem { table: &table, key: &self.key, change: self.change, terms };
-        match client.inner().followed(&write, manner).await? {
-            WriteAnswer::Written(_) => Ok(()),
-            WriteAnswer::ConditionFailed { old, charged_bytes } => {
-                Err(Error::ConditionFailed { old, charged_bytes })
-            }
-        }
+        host.caller().write(write, options).await.map(drop)
     }
 }
-
-impl Client {
-    /// The table of these rows. If there is none, it is made.
-    async fn ledger(&self, manner: Manner<'_>) -> Result<Arc<TableRow>, Error> {
-        let mut pause = PAUSE_FIRST;
-        loop {
-            let is_made = match self.open_table(LEDGER, || KeyHint::Nothing).await {
-                Ok((_, table)) if table.status == TableStatus::Active => return Ok(table),
-                Ok(_) | Err(Error::TableInUse { .. }) => true,
-                Err(Error::TableNotFound { .. }) => false,
-                Err(error) => return Err(error),
-            };
-            if !is_made {
-                let made = table_row(&self.inner().followed(&MakeLedger {}, manner).await?)?;
-                if made.status == TableStatus::Active {
-                    return Ok(Arc::new(made));
-                }
-            }
-            if !wait(&mut pause, manner.deadline).await {
-                // Not that a table is in use: the application's tables are ready.
-                let message = "the ledger of transactions is still being made".to_owned();
-                return Err(Error::Unavailable { message });
-            }
-        }
-    }
-}
-
-control_requests!(as RepeatableWrite: MakeLedger => Bytes, answered_row);

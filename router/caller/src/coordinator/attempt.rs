@@ -1,18 +1,15 @@
-//! One attempt to carry out a transaction: the steps that [`evenkeel_caller::Transaction`] names, done.
+//! One attempt at a transaction: executes the steps of a [`Transaction`].
 
 use super::parts::{Answer, FinishPart, PreparePart};
-use super::{PAUSE_FIRST, Transact, TransactReason, Transacted, ledger, new_number, wait};
-use crate::client::Client;
-use crate::error::Error;
-use crate::routing::call::Manner;
-use crate::transport::race::all;
-use evenkeel_caller::{Heard, Step, Transaction, Verdict};
+use super::{Backoff, Transact, TransactReason, Transacted, ledger, unique_id};
+use crate::mistakes::FINISHED_BEFORE_DECIDED;
+use crate::{Error, Heard, Options, Step, Transaction, TransactionHost, Transport, Verdict, join_all};
 use evenkeel_wire::message::{ReasonCode, RequestName};
 
 /// An attempt, and what was learnt in it.
-pub(super) struct Attempt<'a> {
-    pub(super) client: &'a Client,
-    pub(super) manner: Manner<'a>,
+pub(super) struct Attempt<'a, H: TransactionHost> {
+    pub(super) host: &'a H,
+    pub(super) options: Options<'a, H::Transport>,
     pub(super) actions: &'a [Transact],
     /// The places of the actions that each partition gets.
     pub(super) groups: Vec<Vec<usize>>,
@@ -30,22 +27,22 @@ pub(super) struct Attempt<'a> {
 /// How a step has ended, and the answer of a group that was asked.
 type Ended = Result<(Heard, Option<Answer>), Error>;
 
-impl<'a> Attempt<'a> {
+impl<'a, H: TransactionHost> Attempt<'a, H> {
     pub(super) fn new(
-        client: &'a Client,
-        manner: Manner<'a>,
+        host: &'a H,
+        options: Options<'a, H::Transport>,
         actions: &'a [Transact],
         groups: Vec<Vec<usize>>,
         request: RequestName,
         time: u64,
-    ) -> Attempt<'a> {
+    ) -> Attempt<'a, H> {
         let answers = groups.iter().map(|_| None).collect();
-        let (number, decided, error) = (new_number(), 0, None);
-        Attempt { client, manner, actions, groups, number, request, time, decided, answers, error }
+        let (number, decided, error) = (unique_id(host.caller().0), 0, None);
+        Attempt { host, options, actions, groups, number, request, time, decided, answers, error }
     }
 
     /// Does all steps; yields what has become of it.
-    pub(super) async fn carry_out(&mut self) -> Verdict {
+    pub(super) async fn run(&mut self) -> Verdict {
         let mut transaction = Transaction::new(self.groups.len());
         loop {
             let steps = transaction.steps();
@@ -56,8 +53,8 @@ impl<'a> Attempt<'a> {
                 // Partitions go on from this time, so it is none of a clock that they have not agreed to.
                 self.decided = self.latest().max(self.time) + 1;
             }
-            let doing: Vec<_> = steps.iter().map(|step| self.carry_out_step(*step)).collect();
-            let ended = all(doing).await;
+            let doing: Vec<_> = steps.iter().map(|step| self.run_step(*step)).collect();
+            let ended = join_all(doing).await;
             for (step, ended) in steps.into_iter().zip(ended) {
                 let heard = self.note(step, ended);
                 transaction.hear(step, heard);
@@ -65,18 +62,22 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    async fn carry_out_step(&self, step: Step) -> Ended {
+    async fn run_step(&self, step: Step) -> Ended {
+        if step == Step::Decide && self.host.caller().0.errs(FINISHED_BEFORE_DECIDED) {
+            self.finish(0, true).await?;
+        }
+        self.host.before_step(step).await;
         let heard = match step {
             Step::Open => ledger::open(self).await?,
             Step::Prepare(group) => {
                 let part = PreparePart { attempt: self, places: &self.groups[group] };
-                let answer = self.client.inner().followed(&part, self.manner).await?;
+                let answer = self.host.caller().call(&part, self.options).await?;
                 return Ok((Heard::Prepared(answer.state), Some(answer)));
             }
             Step::Decide => ledger::decide(self, self.decided).await?,
             Step::Finish(group, commits) => self.finish(group, commits).await?,
             Step::Close => {
-                ledger::close(self);
+                self.host.spawn_cleanup(self.number);
                 Heard::Done
             }
         };
@@ -88,14 +89,14 @@ impl<'a> Attempt<'a> {
         let action = &self.actions[self.groups[group][0]];
         let decided = if commits { self.decided } else { 0 };
         let part = FinishPart { action, number: self.number, commits, decided };
-        let mut pause = PAUSE_FIRST;
+        let mut backoff = Backoff::default();
         loop {
-            let error = match self.client.inner().followed(&part, self.manner).await {
+            let error = match self.host.caller().call(&part, self.options).await {
                 // With its table went what it had prepared.
                 Ok(()) | Err(Error::TableNotFound { .. }) => return Ok(Heard::Done),
                 Err(error) => error,
             };
-            if !commits || !wait(&mut pause, self.manner.deadline).await {
+            if !commits || !backoff.wait(self.host.caller(), self.options.deadline).await {
                 return Err(error);
             }
         }
@@ -168,7 +169,7 @@ impl<'a> Attempt<'a> {
             Some(error @ Error::OutcomeUnknown { .. }) => error,
             error => {
                 let message =
-                    error.map_or_else(|| "there was no time left".to_owned(), |error| error.to_string());
+                    error.map_or_else(|| "the request timed out".to_owned(), |error| error.to_string());
                 Error::OutcomeUnknown { message }
             }
         }

@@ -30,7 +30,7 @@ impl Default for HedgePolicy {
 }
 
 /// What is known of the latest gets, and how many second requests they have earned.
-pub(crate) struct Hedging {
+pub struct Hedging {
     policy: HedgePolicy,
     recent: Vec<Duration>,
     /// The percentile of the window before; nothing during the first one.
@@ -39,9 +39,10 @@ pub(crate) struct Hedging {
 }
 
 impl Hedging {
-    pub(crate) fn new(policy: HedgePolicy) -> Result<Hedging, Error> {
+    /// Fails if the percentile is out of range.
+    pub fn new(policy: HedgePolicy) -> Result<Hedging, Error> {
         if !(0.0..=100.0).contains(&policy.percentile) {
-            let message = format!("hedge.percentile is {}; it goes from 0 to 100", policy.percentile);
+            let message = format!("hedge.percentile is {}; it must be from 0 to 100", policy.percentile);
             return Err(Error::invalid(message));
         }
         Ok(Hedging { policy, recent: Vec::with_capacity(WINDOW), usual: None, earned: 0 })
@@ -63,7 +64,7 @@ impl Hedging {
     }
 
     /// A get was answered after so long.
-    pub(crate) fn answered(&mut self, took: Duration) {
+    pub fn answered(&mut self, took: Duration) {
         self.recent.push(took);
         if self.recent.len() == WINDOW {
             let rank = (self.policy.percentile * WINDOW as f64 / 100.0).ceil() as usize;

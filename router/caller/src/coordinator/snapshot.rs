@@ -1,16 +1,10 @@
 //! Several items as of one moment. Each partition is asked for its own; if they have not changed from one round to the
 //! next, all of them were there in between.
 
+use super::groups::Part;
 use super::parts::{FoundPart, ReadPart};
-use super::{CONFLICTS_MAX, GotTogether, PAUSE_FIRST, check_items, wait};
-use crate::api::page::StoredItem;
-use crate::client::Client;
-use crate::error::Error;
-use crate::routing::call::Manner;
-use crate::routing::groups::Part;
-use crate::telemetry::latency::Operation;
-use crate::transport::race::all;
-use evenkeel_availability::READS;
+use super::{Backoff, CONFLICTS_MAX, GotTogether};
+use crate::{Caller, Error, Options, StoredItem, Transport, join_all};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::limits::TRANSACTION_ITEMS_MAX;
 use std::sync::Arc;
@@ -30,28 +24,15 @@ enum Round {
     Apart,
 }
 
-impl Client {
-    /// Reads several items as of one moment, by their tables and encoded keys.
-    ///
-    /// # Errors
-    /// See [`Error`]; nothing was changed.
-    pub async fn get_together(&self, keys: &[(Arc<TableRow>, Vec<u8>)]) -> Result<GotTogether, Error> {
-        check_items(keys.iter().map(|(table, key)| (&**table, key.as_slice())))?;
-        let _begun = self.inner().under_way.begin()?;
-        let timed = self.inner().timing.begin(Operation::Together, keys[0].0.id);
-        let got = self.read_together(keys, self.manner()).await;
-        timed.end();
-        self.inner().count_each(keys.iter().map(|(table, _)| &**table), READS, &got);
-        got
-    }
-
-    async fn read_together(&self, keys: &Keys, manner: Manner<'_>) -> Result<GotTogether, Error> {
+impl<T: Transport> Caller<'_, T> {
+    /// Reads a consistent snapshot of items that have passed [`check_items`](super::check_items).
+    pub async fn get_together(self, keys: &Keys, options: Options<'_, T>) -> Result<GotTogether, Error> {
         let parts: Vec<Part<'_>> =
             keys.iter().map(|(table, key)| Part { table, key, bytes: key.len() }).collect();
-        let mut groups = self.inner().grouped(&parts, TRANSACTION_ITEMS_MAX, manner, false).await?;
-        let (mut before, mut rounds, mut conflicts, mut pause) = (None, 0, 0, PAUSE_FIRST);
+        let mut groups = self.grouped(&parts, TRANSACTION_ITEMS_MAX, options, false).await?;
+        let (mut before, mut rounds, mut conflicts, mut backoff) = (None, 0, 0, Backoff::default());
         loop {
-            let found = self.read_round(keys, &groups, manner).await?;
+            let found = self.read_round(keys, &groups, options).await?;
             if !matches!(found, Round::Found { .. }) {
                 before = None;
                 // So it also turns out which keys these are.
@@ -60,7 +41,7 @@ impl Client {
             match found {
                 Round::Apart => {}
                 Round::Conflict(which) => {
-                    if conflicts == CONFLICTS_MAX || !wait(&mut pause, manner.deadline).await {
+                    if conflicts == CONFLICTS_MAX || !backoff.wait(self, options.deadline).await {
                         return Ok(GotTogether::Conflict(which));
                     }
                     conflicts += 1;
@@ -85,13 +66,13 @@ impl Client {
 
     /// Asks each partition once.
     async fn read_round(
-        &self,
+        self,
         keys: &Keys,
         groups: &[Vec<usize>],
-        manner: Manner<'_>,
+        options: Options<'_, T>,
     ) -> Result<Round, Error> {
-        let reading: Vec<_> = groups.iter().map(|places| self.read_part(keys, places, manner)).collect();
-        let answers = all(reading).await;
+        let reading: Vec<_> = groups.iter().map(|places| self.read_part(keys, places, options)).collect();
+        let answers = join_all(reading).await;
         let mut are_steady = groups.len() == 1;
         let (mut items, mut conflicts) = (vec![(0, None); keys.len()], vec![false; keys.len()]);
         for (places, answer) in groups.iter().zip(answers) {
@@ -111,7 +92,12 @@ impl Client {
         })
     }
 
-    async fn read_part(&self, keys: &Keys, places: &[usize], manner: Manner<'_>) -> Result<FoundPart, Error> {
-        self.inner().followed(&ReadPart { keys, places }, manner).await
+    async fn read_part(
+        self,
+        keys: &Keys,
+        places: &[usize],
+        options: Options<'_, T>,
+    ) -> Result<FoundPart, Error> {
+        self.call(&ReadPart { keys, places }, options).await
     }
 }

@@ -1,13 +1,10 @@
 //! Items by the partitions that own them, for requests that are about several at once.
 
-use crate::client::Inner;
-use crate::error::Error;
-use crate::routing::call::{Manner, Seeks, check_payload};
-use crate::transport::race::all;
+use crate::request::check_payload;
+use crate::{Caller, Destination, Error, Options, Transport, join_all};
 use evenkeel_model::PartitionId;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::limits::TRANSACTION_ALONE_BYTES_MAX;
-use evenkeel_wire::message::Sought;
 
 /// What a request says of one item.
 #[derive(Clone, Copy)]
@@ -32,25 +29,25 @@ impl Group {
 }
 
 impl<'a> Part<'a> {
-    pub(crate) fn seeks(&self) -> Seeks<'a> {
-        Seeks { table: self.table, sought: Sought::Owner, key: self.key }
+    pub(crate) fn destination(&self) -> Destination<'a> {
+        Destination::owner(self.table, self.key)
     }
 }
 
-impl Inner {
+impl<T: Transport> Caller<'_, T> {
     /// The places of a request's parts in groups, each of one partition and with so many items at most. They stay in order.
     /// If the last groups `were_wrong`, this waits until a server has said where each item is.
     pub(crate) async fn grouped(
-        &self,
+        self,
         parts: &[Part<'_>],
         items_max: usize,
-        manner: Manner<'_>,
+        options: Options<'_, T>,
         were_wrong: bool,
     ) -> Result<Vec<Vec<usize>>, Error> {
         parts.iter().try_for_each(|part| check_payload(part.bytes))?;
         let finding: Vec<_> =
-            parts.iter().map(|part| self.partition_of(part.seeks(), manner, were_wrong)).collect();
-        let found = all(finding).await;
+            parts.iter().map(|part| self.partition_of(part.destination(), options, were_wrong)).collect();
+        let found = join_all(finding).await;
         let mut groups: Vec<Group> = Vec::new();
         for ((place, part), route) in parts.iter().enumerate().zip(found) {
             let partition = route?.partition;

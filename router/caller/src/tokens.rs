@@ -1,15 +1,15 @@
-//! Names for writes, so that a repeated write is applied once.
+//! Idempotency tokens, so that a retried write is applied once.
 //!
 //! A client is one session; its writes are numbered. Each write also carries the least number whose answer
 //! has not arrived; the cluster forgets the outcomes of lower ones.
 
-use crate::transport::pending::lock;
+use crate::lock;
 use evenkeel_wire::message::WriteToken;
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
 /// The writes of a client that are under way.
-pub(crate) struct Tokens {
+pub struct Tokens {
     session: u128,
     window: Mutex<Window>,
 }
@@ -21,35 +21,36 @@ struct Window {
     answered: VecDeque<bool>,
 }
 
-/// The name of a write that is under way.
-pub(crate) struct Named<'a> {
+/// The token of a write in flight.
+pub struct TokenGuard<'a> {
     tokens: &'a Tokens,
     token: WriteToken,
 }
 
 impl Tokens {
-    pub(crate) fn new(session: u128) -> Tokens {
+    /// `session` must be unique among all clients.
+    pub fn new(session: u128) -> Tokens {
         // Begins at 1, because 0 stands for a session that does not track its answers.
         Tokens { session, window: Mutex::new(Window { lowest: 1, answered: VecDeque::new() }) }
     }
 
-    /// Names a write; the name is given up when the returned value is dropped.
-    pub(crate) fn begin(&self) -> Named<'_> {
+    /// Issues a token, which is retired when the returned value is dropped.
+    pub fn begin(&self) -> TokenGuard<'_> {
         let mut window = lock(&self.window);
         let sequence = window.lowest + window.answered.len() as u64;
         window.answered.push_back(false);
         let token = WriteToken { session: self.session, sequence, lowest: window.lowest };
-        Named { tokens: self, token }
+        TokenGuard { tokens: self, token }
     }
 }
 
-impl Named<'_> {
-    pub(crate) fn token(&self) -> WriteToken {
+impl TokenGuard<'_> {
+    pub fn token(&self) -> WriteToken {
         self.token
     }
 }
 
-impl Drop for Named<'_> {
+impl Drop for TokenGuard<'_> {
     fn drop(&mut self) {
         let mut window = lock(&self.tokens.window);
         let at = (self.token.sequence - window.lowest) as usize;
@@ -68,7 +69,7 @@ mod tests {
     #[test]
     fn numbers_rise_and_the_lowest_is_the_oldest_without_an_answer() {
         let tokens = Tokens::new(7);
-        let numbers = |named: &Named<'_>| (named.token().sequence, named.token().lowest);
+        let numbers = |named: &TokenGuard<'_>| (named.token().sequence, named.token().lowest);
         let (first, second, third) = (tokens.begin(), tokens.begin(), tokens.begin());
         assert_eq!([&first, &second, &third].map(numbers), [(1, 1), (2, 1), (3, 1)]);
         drop(second);

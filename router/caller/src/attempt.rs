@@ -1,0 +1,144 @@
+//! One attempt at one replica, and what its reply implies for the next one.
+
+use crate::{Caller, LaneChoice, Outcome, Replicas, Route, Target, Transport, lock};
+use bytes::Bytes;
+use evenkeel_model::{NodeId, Place};
+use evenkeel_wire::message::{ArchivedLookedUp, ArchivedRedirect, LookedUp, NodeAddress, Redirect};
+use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
+use std::sync::Arc;
+
+/// What a failed attempt implies for the next one.
+#[derive(Default)]
+pub struct Hint {
+    /// The replica to try, usually the reported leader.
+    pub next: Option<Target>,
+    /// The replica that failed or redirected.
+    pub avoid: Option<Target>,
+    /// All replicas, if the redirect lists them.
+    pub members: Vec<Target>,
+    /// The partition that owns the key, if the redirect names it.
+    pub owner: Option<Arc<Route>>,
+}
+
+/// Why a replica, or a metadata server, gave no answer that can be used.
+#[derive(Clone, Debug)]
+pub struct Failure {
+    /// What happened.
+    pub outcome: Outcome,
+    /// The error message.
+    pub message: String,
+}
+
+impl Failure {
+    /// The code of the refusal, if it was one that this program knows.
+    pub fn code(&self) -> Option<RefusalCode> {
+        match self.outcome {
+            Outcome::Refusal(code) => Some(code),
+            _ => None,
+        }
+    }
+}
+
+/// Code and text of a refusal, if the frame is one.
+pub fn refusal(frame: &Frame) -> Option<(Option<RefusalCode>, String)> {
+    if frame.header.kind != Kind::Refusal as u16 {
+        return None;
+    }
+    Some(match decode::<Refusal>(frame) {
+        Ok(refusal) => (RefusalCode::from_number(refusal.code.into()), refusal.message.as_str().to_owned()),
+        Err(error) => (None, error.to_string()),
+    })
+}
+
+/// The member that a redirect says leads.
+pub fn leader(redirect: &ArchivedRedirect) -> Option<Place> {
+    let leader = redirect.leader.as_ref().map(|&leader| u32::from(leader))?;
+    let seat = redirect.members.seats.iter().find(|seat| u32::from(seat.member.0) == leader)?;
+    Some((&seat.place).into())
+}
+
+impl<T: Transport> Caller<'_, T> {
+    /// The replica that is asked next.
+    pub fn next_replica<'a>(self, hint: &'a Hint, replicas: &'a Replicas) -> &'a Target {
+        match &hint.next {
+            Some(leader) => leader,
+            None => replicas.pick(hint.avoid.as_ref(), |target| self.0.is_usable(target)),
+        }
+    }
+
+    /// Asks one replica until the deadline. `encode` makes the frame from a request id and the microseconds avoid. If
+    /// another replica should be asked, `hint` says so afterwards.
+    pub async fn attempt(
+        self,
+        link: &T::Link,
+        hint: &mut Hint,
+        lane: LaneChoice,
+        encode: impl FnOnce(u64, u64) -> Bytes,
+        deadline: T::Instant,
+    ) -> Result<Frame, Failure> {
+        let mut sent = false;
+        let encode = |request_id| {
+            let left_us = self.0.microseconds(deadline).saturating_sub(self.0.microseconds(self.0.now()));
+            // 0 would mean that there is no timeout.
+            encode(request_id, left_us.max(1))
+        };
+        let answer = self.0.timeout_at(deadline, self.0.exchange(link, lane, encode, &mut sent)).await;
+        let asked = T::peer(link);
+        let avoid = || Hint { avoid: Some(asked.clone()), ..Hint::default() };
+        let (outcome, message) = match answer {
+            Ok(Ok(frame)) if frame.header.kind == Kind::Redirect as u16 => {
+                let (next, members) = self.redirect_targets(&frame, asked);
+                *hint = Hint { next, members, ..avoid() };
+                let known = hint.next.is_some();
+                (Outcome::Redirect { known }, "the partition has no leader at the moment".to_owned())
+            }
+            Ok(Ok(frame)) if frame.header.kind == Kind::LookedUp as u16 => {
+                let named = decode::<LookedUp>(&frame).ok();
+                let owner = named.and_then(|named| lock(self.0.cache()).take_owner(named));
+                let next =
+                    named.zip(owner.as_ref()).and_then(|(named, owner)| self.leader_of(named, owner, asked));
+                *hint = Hint { next, owner, ..avoid() };
+                let known = hint.next.is_some();
+                (Outcome::Redirect { known }, "redirected to a leader that is unreachable".to_owned())
+            }
+            Ok(Ok(frame)) => {
+                let Some((code, message)) = refusal(&frame) else { return Ok(frame) };
+                if let Some(RefusalCode::Failed | RefusalCode::Damaged | RefusalCode::WrongPartition) = code {
+                    // Only this replica may be missing, or not made yet; the others may be there.
+                    *hint = avoid();
+                }
+                (code.map_or(Outcome::UnknownRefusal, Outcome::Refusal), message)
+            }
+            Ok(Err(reason)) => {
+                self.0.suspect(link);
+                *hint = avoid();
+                (Outcome::ConnectionLost { sent }, reason)
+            }
+            Err(_) => {
+                let message = format!("{} at {} has not answered", asked.place, asked.address);
+                (Outcome::Timeout { sent }, message)
+            }
+        };
+        Err(Failure { outcome, message })
+    }
+
+    /// The usable leader in a redirect. The replica's address for it may be newer than the metadata server's.
+    fn leader_of(self, named: &ArchivedLookedUp<'_>, owner: &Route, asked: &Target) -> Option<Target> {
+        let known = owner.replicas.first();
+        let node = named.nodes.iter().find(|node| NodeId::from(&node.id) == known.place.node);
+        let heard = node.and_then(|node| Target::of(&NodeAddress::from(node), known.place.shard));
+        let mut leader = heard.into_iter().chain([known.clone()]);
+        leader.find(|leader| leader.place != asked.place && self.0.is_usable(leader))
+    }
+
+    /// The replica that a redirect says leads, if it is another one than the one asked, and may answer; and all of them.
+    fn redirect_targets(self, redirect: &Frame, asked: &Target) -> (Option<Target>, Vec<Target>) {
+        let Ok(redirect) = decode::<Redirect>(redirect) else { return Default::default() };
+        let seats = redirect.members.seats.iter();
+        let members: Vec<Target> =
+            seats.filter_map(|seat| self.0.address(Place::from(&seat.place))).collect();
+        let leader = leader(redirect).filter(|place| *place != asked.place);
+        let next = leader.and_then(|leader| members.iter().find(|member| member.place == leader).cloned());
+        (next.filter(|target| self.0.is_usable(target)), members)
+    }
+}

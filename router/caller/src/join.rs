@@ -1,0 +1,25 @@
+//! Runs several futures concurrently within one task.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+
+/// A future, and what it has yielded.
+type Running<F> = (Pin<Box<F>>, Option<<F as Future>::Output>);
+
+/// Runs futures side by side, and yields their results in order.
+pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    let mut running: Vec<Running<F>> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
+    poll_fn(|context| {
+        let mut ended = Poll::Ready(());
+        for (future, output) in running.iter_mut().filter(|(_, output)| output.is_none()) {
+            match future.as_mut().poll(context) {
+                Poll::Ready(yielded) => *output = Some(yielded),
+                Poll::Pending => ended = Poll::Pending,
+            }
+        }
+        ended
+    })
+    .await;
+    running.into_iter().map(|(_, output)| output.expect("all have ended")).collect()
+}

@@ -1,0 +1,203 @@
+//! Reads and writes of single items.
+
+use crate::mistakes::RESENT_AS_NEW;
+use crate::{Caller, Destination, Effect, Error, Options, Request, Route, StoredItem, Transport, stored};
+use bytes::Bytes;
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::item::{Wanted, stored_item_bytes};
+use evenkeel_wire::message::{self, Attempt, ConditionFailed, Delete, Found, Get, Put, Terms, Update};
+use evenkeel_wire::{DecodeError, Frame, Kind, decode, encode};
+
+/// How current a read must be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Consistency {
+    /// Current: it sees everything acknowledged before.
+    Strong,
+    /// As of some moment not long ago, from the replica in the reader's zone. If the configuration names no zone and no
+    /// [`HedgePolicy`](crate::HedgePolicy), the read is current too.
+    Eventual,
+}
+
+/// What a write makes of an item.
+#[derive(Clone, Copy, Debug)]
+pub enum Change<'a> {
+    /// The item, as [`encode_item`](evenkeel_model::encode_item) made it, takes the place of the one before.
+    Put(&'a [u8]),
+    /// The item is removed; there need not be one.
+    Delete,
+    /// The item is changed, or made.
+    Update {
+        /// What is changed, as [`Update::encode`](evenkeel_expression::Update::encode) made it.
+        program: &'a [u8],
+        /// The key attributes, as [`encode_item`](evenkeel_model::encode_item) made them.
+        key_item: &'a [u8],
+    },
+}
+
+/// What a write has done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Written {
+    /// The item before, or its outline, if it was asked for and there was one.
+    pub old: Option<StoredItem>,
+    /// The item now, or its outline, if it was asked for and there is one.
+    pub new: Option<StoredItem>,
+    /// The size by which the write is charged: that of the larger one of both items, as far as the cluster has looked at
+    /// them. Nothing if the cluster does not tell it, or if an earlier attempt has made the write.
+    pub charged_bytes: Option<u64>,
+}
+
+impl<T: Transport> Caller<'_, T> {
+    /// The consistency that a read gets. Without a zone or hedging no replica is better than the leader.
+    pub fn effective_consistency(self, requested: Consistency) -> Consistency {
+        let has_choice = self.0.state().zone.is_some() || self.0.state().hedging.is_some();
+        if has_choice { requested } else { Consistency::Strong }
+    }
+
+    /// Reads one item.
+    pub async fn get(
+        self,
+        mut get: GetItem<'_>,
+        options: Options<'_, T>,
+    ) -> Result<Option<StoredItem>, Error> {
+        get.consistency = self.effective_consistency(get.consistency);
+        match &self.0.state().hedging {
+            // Boxed to keep the futures of other gets small.
+            Some(hedging) if get.is_eventual() => Box::pin(self.call_hedged(hedging, &get, options)).await,
+            _ => self.call(&get, options).await,
+        }
+    }
+
+    /// Writes one item. A write without a token gets one, so that it is applied at most once.
+    pub async fn write(self, mut write: WriteItem<'_>, options: Options<'_, T>) -> Result<Written, Error> {
+        let needs_token = write.terms.attempt == Attempt::Unnamed;
+        loop {
+            let guard = needs_token.then(|| self.0.state().tokens.begin());
+            if let Some(guard) = &guard {
+                write.terms.attempt = Attempt::First(guard.token());
+            }
+            match self.call(&write, options).await {
+                Err(Error::OutcomeUnknown { .. })
+                    if self.0.errs(RESENT_AS_NEW) && self.0.now() < options.deadline => {}
+                result => return result?,
+            }
+        }
+    }
+}
+
+/// What an answer to a write holds of an item: all that was `wanted`, and the size. If nothing was wanted, there is only
+/// the size, in the form of an item.
+fn parted(frame: &Frame, item: Option<&[u8]>, wanted: bool) -> (Option<StoredItem>, Option<u64>) {
+    (stored(frame, item.filter(|_| wanted)), item.map(stored_item_bytes))
+}
+
+/// The size by which a write is charged, from what its answer tells of both items. Whoever repeats a write is told again
+/// what was wanted, and nothing else.
+fn charged_bytes(terms: &Terms<'_>, old: Option<u64>, new: Option<u64>) -> Option<u64> {
+    match (terms.return_old, terms.return_new) {
+        (_, Wanted::Nothing) => new.map(|new| old.unwrap_or(0).max(new)),
+        (Wanted::Nothing, _) => old.map(|old| new.unwrap_or(0).max(old)),
+        _ => old.max(new),
+    }
+}
+
+/// A read of one item.
+pub struct GetItem<'a> {
+    /// Its table.
+    pub table: &'a TableRow,
+    /// Its encoded key.
+    pub key: &'a [u8],
+    /// How current it must be.
+    pub consistency: Consistency,
+}
+
+impl Request for GetItem<'_> {
+    type Answer = Option<StoredItem>;
+    const EFFECT: Effect = Effect::Read;
+
+    fn is_eventual(&self) -> bool {
+        self.consistency == Consistency::Eventual
+    }
+
+    fn destination(&self) -> Destination<'_> {
+        Destination::owner(self.table, self.key)
+    }
+
+    fn encode(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
+        let Route { partition, generation, .. } = *route;
+        let get = Get { partition, generation, consistent: !self.is_eventual(), key: self.key };
+        encode(&get, request_id, timeout_us)
+    }
+
+    fn read(&self, _: &Route, frame: &Frame) -> Result<Option<StoredItem>, DecodeError> {
+        Ok(stored(frame, decode::<Found>(frame)?.item.as_deref()))
+    }
+}
+
+/// A write of one item.
+#[derive(Clone, Copy)]
+pub struct WriteItem<'a> {
+    /// Its table.
+    pub table: &'a TableRow,
+    /// Its encoded key.
+    pub key: &'a [u8],
+    /// What happens to the item.
+    pub change: Change<'a>,
+    /// The condition, the token and the return values.
+    pub terms: Terms<'a>,
+}
+
+impl Request for WriteItem<'_> {
+    /// A failed condition is a reply, and does not count as a failed request.
+    type Answer = Result<Written, Error>;
+    const EFFECT: Effect = Effect::RepeatableWrite;
+
+    fn payload_bytes(&self) -> usize {
+        let change = match self.change {
+            Change::Put(item) => item.len(),
+            Change::Delete => 0,
+            Change::Update { program, key_item } => program.len() + key_item.len(),
+        };
+        self.key.len() + change + self.terms.condition.map_or(0, <[u8]>::len)
+    }
+
+    fn destination(&self) -> Destination<'_> {
+        Destination::owner(self.table, self.key)
+    }
+
+    fn encode(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
+        let Route { partition, generation, .. } = *route;
+        let WriteItem { key, terms, .. } = *self;
+        match self.change {
+            Change::Put(item) => {
+                encode(&Put { partition, generation, terms, key, item }, request_id, timeout_us)
+            }
+            Change::Delete => encode(&Delete { partition, generation, terms, key }, request_id, timeout_us),
+            Change::Update { program, key_item } => {
+                let update = Update { partition, generation, terms, key, key_item, program };
+                encode(&update, request_id, timeout_us)
+            }
+        }
+    }
+
+    fn encode_again(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
+        let terms = Terms { attempt: self.terms.attempt.again(), ..self.terms };
+        WriteItem { terms, ..*self }.encode(route, request_id, timeout_us)
+    }
+
+    fn read(&self, _: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+        if frame.header.kind == Kind::ConditionFailed as u16 {
+            let failed = decode::<ConditionFailed>(frame)?;
+            let is_wanted = self.terms.return_old_on_failure;
+            let (old, old_bytes) = parted(frame, failed.old.as_deref(), is_wanted);
+            // If it was wanted and did not come, there is none.
+            let charged_bytes = old_bytes.or(is_wanted.then_some(0));
+            return Ok(Err(Error::ConditionFailed { old, charged_bytes }));
+        }
+        let written = decode::<message::Written>(frame)?;
+        let Terms { return_old, return_new, .. } = self.terms;
+        let (old, old_bytes) = parted(frame, written.old.as_deref(), return_old != Wanted::Nothing);
+        let (new, new_bytes) = parted(frame, written.new.as_deref(), return_new != Wanted::Nothing);
+        let charged_bytes = charged_bytes(&self.terms, old_bytes, new_bytes);
+        Ok(Ok(Written { old, new, charged_bytes }))
+    }
+}

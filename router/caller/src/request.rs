@@ -1,0 +1,126 @@
+//! A request to one partition: its destination, its encoding and its options.
+
+use crate::{Answered, Effect, Error, PrefetchedRoute, Route, Transport};
+use bytes::Bytes;
+use evenkeel_model::TableId;
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::limits::STORED_ITEM_BYTES_MAX;
+use evenkeel_wire::message::{LookUp, Sought};
+use evenkeel_wire::{BODY_BYTES_MAX, DecodeError, Frame};
+
+/// Most bytes of items, keys and expressions in one request. The rest of a frame is for its other fields.
+const PAYLOAD_BYTES_MAX: usize = BODY_BYTES_MAX - 64 * 1024;
+const _: () = assert!(STORED_ITEM_BYTES_MAX <= PAYLOAD_BYTES_MAX, "every item fits in a frame");
+
+/// A request to a partition.
+pub trait Request {
+    /// The decoded reply.
+    type Answer;
+    /// Whether it writes, and may be retried.
+    const EFFECT: Effect;
+    /// Which lane it takes.
+    const LANE: LaneChoice = LaneChoice::BySize;
+
+    /// Whether any replica may answer it from its own state.
+    fn is_eventual(&self) -> bool {
+        false
+    }
+    /// The size of the items, keys and expressions that it carries, if the application determines that.
+    fn payload_bytes(&self) -> usize {
+        0
+    }
+    /// The partition that it is for.
+    fn destination(&self) -> Destination<'_>;
+    /// Encodes the frame.
+    fn encode(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes;
+    /// Encodes the frame of a retry, after an attempt that may have arrived.
+    fn encode_again(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
+        self.encode(route, request_id, timeout_us)
+    }
+    /// Decodes a reply that is neither a refusal nor a redirect.
+    fn read(&self, route: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError>;
+}
+
+/// Which lane a request takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LaneChoice {
+    /// The small lane, unless the body is large.
+    BySize,
+    /// The bulk lane: the reply is expected to be large.
+    Bulk,
+}
+
+/// The partition that a request is for.
+#[derive(Clone, Copy)]
+pub struct Destination<'a> {
+    /// Its table.
+    pub table: &'a TableRow,
+    /// How it relates to the key.
+    pub sought: Sought,
+    /// An encoded key.
+    pub key: &'a [u8],
+}
+
+impl<'a> Destination<'a> {
+    /// The partition that owns a key.
+    pub fn owner(table: &'a TableRow, key: &'a [u8]) -> Self {
+        Destination { table, sought: Sought::Owner, key }
+    }
+
+    pub(crate) fn is_catalogue(&self) -> bool {
+        self.table.id == TableId::CATALOGUE
+    }
+
+    pub(crate) fn is_at(&self, route: &Route) -> bool {
+        route.table == self.table.id && route.is_sought(self.sought, self.key)
+    }
+
+    /// Whether a look-up has found this table, and not another one of the same name.
+    pub(crate) fn is_known_to(&self, answered: &Answered) -> bool {
+        answered.table.as_ref().is_some_and(|table| table.id == self.table.id)
+    }
+
+    pub(crate) fn not_found(&self) -> Error {
+        Error::TableNotFound { table: self.table.name.clone() }
+    }
+
+    pub(crate) fn query(&self) -> LookUp<'a> {
+        LookUp { table: &self.table.name, sought: self.sought, key: self.key }
+    }
+}
+
+/// The options of one operation.
+pub struct Options<'a, T: Transport> {
+    /// When it must have ended, retries included.
+    pub deadline: T::Instant,
+    /// Its trace, if it is traced.
+    pub trace: Option<&'a T::Trace>,
+    /// The route that came with the look-up of its table.
+    pub prefetched: Option<&'a PrefetchedRoute>,
+}
+
+impl<T: Transport> Options<'_, T> {
+    /// Only a deadline.
+    pub fn until(deadline: T::Instant) -> Self {
+        Options { deadline, trace: None, prefetched: None }
+    }
+}
+
+impl<T: Transport> Clone for Options<'_, T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T: Transport> Copy for Options<'_, T> {}
+
+/// Rejects a request that would not fit into a frame.
+pub(crate) fn check_payload(bytes: usize) -> Result<(), Error> {
+    if bytes > PAYLOAD_BYTES_MAX {
+        return Err(Error::invalid(format!(
+            "the item and expression values of the request take {bytes} bytes in stored form; the limit is \
+             {PAYLOAD_BYTES_MAX}"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,230 @@
+//! The retry loop: resolves the route of a request, sends attempts, and does what [`Call`] decides after each failure.
+
+use crate::mistakes::LOST_WRITE_REPORTED_FAILED;
+use crate::request::check_payload;
+use crate::resolver::Resolution;
+use crate::{
+    Call, Counters, Decision, Effect, Error, Hedging, Hint, Options, Outcome, Request, RetryBudget,
+    RetryPolicy, Route, Target, Tokens, Transport, lock,
+};
+use evenkeel_wire::{Frame, RefusalCode};
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+use std::time::Duration;
+
+/// The state that all requests of one client share.
+pub struct CallerState {
+    /// The retry limits of one request.
+    pub retry: RetryPolicy,
+    /// The retry limit of all requests together.
+    pub budget: Mutex<RetryBudget>,
+    /// The availability zone whose replicas serve eventually consistent reads.
+    pub zone: Option<String>,
+    /// Present if slow eventually consistent gets are hedged.
+    pub hedging: Option<Mutex<Hedging>>,
+    /// The idempotency tokens of writes.
+    pub tokens: Tokens,
+    /// Statistics.
+    pub counters: Arc<Counters>,
+    /// Set when the client is closed, to stop retries.
+    pub closed: AtomicBool,
+}
+
+/// Runs requests over a transport.
+pub struct Caller<'t, T>(pub &'t T);
+
+impl<T> Clone for Caller<'_, T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for Caller<'_, T> {}
+
+impl<'t, T: Transport> Caller<'t, T> {
+    /// Runs a request, with retries, until its deadline.
+    pub async fn call<Q: Request>(self, request: &Q, options: Options<'_, T>) -> Result<Q::Answer, Error> {
+        self.counters().requests.add(1);
+        let mut call = self.new_call(Q::EFFECT, options.deadline);
+        let result = match self.resolve(&request.destination(), options, &mut call).await {
+            Ok(resolved) => self.retry_loop(request, call, resolved, options, Hint::default()).await,
+            Err(error) => Err(error),
+        };
+        result.inspect_err(|error| self.counters().failed(error))
+    }
+
+    /// Like [`call`](Self::call), but a read that takes longer than usual is also sent to a second replica.
+    pub(crate) async fn call_hedged<Q: Request>(
+        self,
+        hedging: &Mutex<Hedging>,
+        request: &Q,
+        options: Options<'_, T>,
+    ) -> Result<Q::Answer, Error> {
+        self.counters().requests.add(1);
+        let (started, delay) = (self.0.now(), lock(hedging).begin());
+        let result = async {
+            let mut call = self.new_call(Q::EFFECT, options.deadline);
+            let resolved = self.resolve(&request.destination(), options, &mut call).await?;
+            let route = resolved.route.clone();
+            let mut first = pin!(self.retry_loop(request, call, resolved, options, Hint::default()));
+            let Some(delay) = delay else { return first.await };
+            if let Ok(result) = self.0.timeout_at(self.0.now() + delay, first.as_mut()).await {
+                return result;
+            }
+            let hint = self.hedge_replica(request, &route).filter(|_| lock(hedging).may_ask_again());
+            let Some(hint) = hint else { return first.await };
+            let call = self.new_call(Q::EFFECT, options.deadline);
+            let second = self.retry_loop(request, call, Resolution::known(route), options, hint);
+            self.first_success(first, pin!(second)).await
+        }
+        .await;
+        result
+            .inspect(|_| lock(hedging).answered(self.0.now() - started))
+            .inspect_err(|error| self.counters().failed(error))
+    }
+
+    fn hedge_replica(self, request: &impl Request, route: &Route) -> Option<Hint> {
+        let hint = Hint::default();
+        let first = self.replica_for(request, &hint, route);
+        let is_other = |replica: &&Target| replica.place != first.place && self.0.is_usable(replica);
+        let second = route.replicas.copies().iter().find(is_other)?;
+        Some(Hint { next: Some(second.clone()), avoid: Some(first.clone()), ..Hint::default() })
+    }
+
+    async fn first_success<A>(
+        self,
+        mut first: Pin<&mut impl Future<Output = Result<A, Error>>>,
+        mut second: Pin<&mut impl Future<Output = Result<A, Error>>>,
+    ) -> Result<A, Error> {
+        self.counters().hedges.add(1);
+        let earlier = poll_fn(|context| match first.as_mut().poll(context) {
+            Poll::Ready(result) => Poll::Ready((result, false)),
+            Poll::Pending => second.as_mut().poll(context).map(|result| (result, true)),
+        });
+        let (result, is_second) = match earlier.await {
+            (Err(_), false) => (second.await, true),
+            (Err(_), true) => (first.await, false),
+            success => success,
+        };
+        self.counters().hedges_won.add(u64::from(is_second && result.is_ok()));
+        result
+    }
+
+    async fn retry_loop<Q: Request>(
+        self,
+        request: &Q,
+        mut call: Call,
+        mut resolved: Resolution<T>,
+        options: Options<'_, T>,
+        mut hint: Hint,
+    ) -> Result<Q::Answer, Error> {
+        check_payload(request.payload_bytes())?;
+        let Options { deadline, mut trace, .. } = options;
+        let to = request.destination();
+        loop {
+            let link = self.0.link(self.replica_for(request, &hint, &resolved.route));
+            self.piggyback_lookup(&link, Q::EFFECT, &to, &mut resolved, deadline);
+            let (route, is_repeated) = (&*resolved.route, call.is_uncertain());
+            let encode = |request_id, timeout_us| {
+                let frame = match is_repeated {
+                    false => request.encode(route, request_id, timeout_us),
+                    true => request.encode_again(route, request_id, timeout_us),
+                };
+                match trace {
+                    Some(trace) => T::trace_frame(trace, frame, request_id, timeout_us),
+                    None => frame,
+                }
+            };
+            trace.inspect(|trace| T::trace_attempt(trace, T::peer(&link)));
+            let result = self.attempt(&link, &mut hint, Q::LANE, encode, deadline).await;
+            trace.inspect(|trace| T::trace_result(trace, &result));
+            let failure = match result {
+                Ok(frame) => {
+                    // The reply to an eventually consistent read does not identify the leader.
+                    if hint.avoid.is_some() && !request.is_eventual() {
+                        self.0.record_leader(route, T::peer(&link), &hint);
+                    }
+                    return decode_reply(request, route, &frame);
+                }
+                Err(failure) => failure,
+            };
+            if trace.is_some() && failure.code() == Some(RefusalCode::Unsupported) {
+                // A node of a release without tracing has rejected the wrapper.
+                trace = None;
+                continue;
+            }
+            if self.is_closed() && matches!(failure.outcome, Outcome::ConnectionLost { sent: false }) {
+                // An earlier attempt may have arrived.
+                let may_be_done = call.is_uncertain() && Q::EFFECT != Effect::Read;
+                let message = "the client was closed before the response arrived".to_owned();
+                return Err(if may_be_done { Error::OutcomeUnknown { message } } else { Error::Closed });
+            }
+            if let Some(owner) = hint.owner.take().filter(|owner| to.is_at(owner)) {
+                resolved.route = owner;
+            }
+            let is_corrected = failure.outcome == Outcome::Redirect { known: true } && !to.is_catalogue();
+            self.counters().routes_mended.add(u64::from(is_corrected));
+            let after_us = match self.decide(&mut call, failure.outcome) {
+                Decision::GiveUp(reason) => {
+                    return Err(Error::gave_up(reason, failure.code(), failure.message));
+                }
+                Decision::Retry { after_us, .. } => after_us,
+            };
+            self.counters().retries.add(1);
+            if after_us > 0 {
+                self.0.sleep(Duration::from_micros(after_us)).await;
+            }
+            let version = resolved.route.word();
+            resolved = Box::pin(self.resolve_again(&to, resolved, failure.outcome, deadline)).await?;
+            if resolved.route.word() != version {
+                // The hint is about the replicas of the old route.
+                hint = Hint::default();
+            }
+        }
+    }
+
+    /// The first attempt of an eventually consistent read stays in the client's zone.
+    fn replica_for<'a>(self, request: &impl Request, hint: &'a Hint, route: &'a Route) -> &'a Target {
+        let zone = self.0.state().zone.as_ref().filter(|_| request.is_eventual() && hint.avoid.is_none());
+        let near = zone.and_then(|zone| route.replicas.near(zone, |target| self.0.is_usable(target)));
+        near.unwrap_or_else(|| self.next_replica(hint, &route.replicas))
+    }
+
+    pub(crate) fn new_call(self, effect: Effect, deadline: T::Instant) -> Call {
+        Call::new(self.0.state().retry, effect, self.0.microseconds(deadline))
+    }
+
+    /// Decides what follows a failed attempt or look-up.
+    pub(crate) fn decide(self, call: &mut Call, mut outcome: Outcome) -> Decision {
+        if let Outcome::ConnectionLost { sent } = &mut outcome {
+            *sent &= !self.0.errs(LOST_WRITE_REPORTED_FAILED);
+        }
+        let (requests_total, now_us) = (self.counters().requests.get(), self.0.microseconds(self.0.now()));
+        call.handle_outcome(
+            outcome,
+            &mut lock(&self.0.state().budget),
+            requests_total,
+            now_us,
+            self.0.random(),
+        )
+    }
+
+    pub(crate) fn counters(self) -> &'t Counters {
+        &self.0.state().counters
+    }
+
+    pub(crate) fn is_closed(self) -> bool {
+        self.0.state().closed.load(Ordering::Relaxed)
+    }
+}
+
+/// If the reply to a write is malformed, the outcome is unknown.
+fn decode_reply<Q: Request>(request: &Q, route: &Route, frame: &Frame) -> Result<Q::Answer, Error> {
+    request.read(route, frame).map_err(|error| match Q::EFFECT {
+        Effect::Read => Error::internal(error),
+        Effect::Write | Effect::RepeatableWrite => Error::OutcomeUnknown { message: error.to_string() },
+    })
+}

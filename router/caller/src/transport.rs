@@ -1,0 +1,136 @@
+//! What the request logic needs from its environment: connections, metadata servers, time and randomness.
+
+use crate::{Answered, CallerState, Effect, Error, Failure, Hint, LaneChoice, Route, RouteCache, Target};
+use bytes::Bytes;
+use evenkeel_host::Mistake;
+use evenkeel_model::Place;
+use evenkeel_wire::Frame;
+use evenkeel_wire::message::LookUp;
+use std::ops::{Add, Sub};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Which metadata server gets a look-up, and how current its reply must be. `L` refers to a link.
+#[derive(Clone, Copy)]
+pub enum LookupMode<L> {
+    /// The client's usual server, from its current map.
+    Usual,
+    /// The same server, after it has caught up with the catalogue's list of tables.
+    Consistent,
+    /// Sent along with a request on this link: to the same core if that is a metadata server.
+    Piggyback(L, Effect),
+    /// Any server but this one, or but the usual one, whose reply did not help.
+    OtherThan(Option<L>),
+}
+
+impl<L> LookupMode<L> {
+    /// Whether the server must know every table.
+    pub fn is_consistent(&self) -> bool {
+        matches!(self, LookupMode::Consistent)
+    }
+}
+
+/// The environment of a [`Caller`](crate::Caller). Its futures are `Send` if those of the implementation are.
+pub trait Transport {
+    /// A reading of the monotonic clock.
+    type Instant: Copy + Ord + Add<Duration, Output = Self::Instant> + Sub<Output = Duration>;
+    /// The error of a timeout.
+    type Elapsed;
+    /// A handle to one core, connected or not.
+    type Link;
+    /// A look-up in flight. Dropping it does not cancel it.
+    type Lookup;
+    /// The recorder of a traced request.
+    type Trace;
+
+    /// The state that all requests of this client share.
+    fn state(&self) -> &CallerState;
+    /// The route cache, which the replies to look-ups refresh.
+    fn cache(&self) -> &Mutex<RouteCache>;
+
+    /// The monotonic time.
+    fn now(&self) -> Self::Instant;
+    /// Microseconds from the client's start to `instant`.
+    fn microseconds(&self, instant: Self::Instant) -> u64;
+    /// Nanoseconds since the Unix epoch.
+    fn wall_ns(&self) -> u64;
+    /// Resolves after `duration`.
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
+    /// 64 random bits.
+    fn random(&self) -> u64;
+    /// The output of `future`, unless the deadline passes first.
+    fn timeout_at<F: Future>(
+        &self,
+        deadline: Self::Instant,
+        future: F,
+    ) -> impl Future<Output = Result<F::Output, Self::Elapsed>>;
+
+    /// The address of a core, if known.
+    fn address(&self, place: Place) -> Option<Target>;
+    /// The link to a core.
+    fn link(&self, target: &Target) -> Self::Link;
+    /// The core that a link leads to.
+    fn peer(link: &Self::Link) -> &Target;
+    /// False for a while after [`suspect`](Self::suspect).
+    fn is_usable(&self, target: &Target) -> bool;
+    /// Records that a core is unreachable, so that other replicas are tried first.
+    fn suspect(&self, link: &Self::Link);
+    /// Sends the frame that `encode` makes from a request id, and returns the reply or why the connection failed. `sent`
+    /// must become true before the first byte can arrive.
+    fn exchange(
+        &self,
+        link: &Self::Link,
+        lane: LaneChoice,
+        encode: impl FnOnce(u64) -> Bytes,
+        sent: &mut bool,
+    ) -> impl Future<Output = Result<Frame, String>>;
+
+    /// Sends a look-up. The reply refreshes the cache whether or not it is awaited.
+    fn start_lookup(
+        &self,
+        mode: LookupMode<&Self::Link>,
+        query: LookUp<'_>,
+        deadline: Self::Instant,
+    ) -> Self::Lookup;
+    /// Waits for the reply to a look-up.
+    fn lookup_result(
+        &self,
+        lookup: &Self::Lookup,
+        deadline: Self::Instant,
+    ) -> impl Future<Output = Result<Answered, Failure>>;
+    /// The server that a look-up was sent to.
+    fn lookup_server(lookup: &Self::Lookup) -> Option<&Self::Link>;
+    /// False in a cluster of a release without metadata servers.
+    fn has_metadata_servers(&self) -> bool;
+    /// Answers a look-up from the catalogue, in such a cluster.
+    fn lookup_in_catalogue(
+        &self,
+        query: LookUp<'_>,
+        deadline: Self::Instant,
+    ) -> impl Future<Output = Result<Answered, Error>>;
+
+    /// The route to the catalogue. It is discovered again if the known one is `unreachable`.
+    fn catalogue_route(
+        &self,
+        unreachable: Option<&Arc<Route>>,
+    ) -> impl Future<Output = Result<Arc<Route>, Error>>;
+    /// Records the leader of a partition, which an attempt has reached by following `hint`.
+    fn record_leader(&self, route: &Route, leader: &Target, _hint: &Hint) {
+        route.replicas.prefer(leader);
+    }
+
+    /// Records that an attempt starts.
+    fn trace_attempt(_trace: &Self::Trace, _target: &Target) {}
+    /// Wraps a request so that the node traces it too.
+    fn trace_frame(_trace: &Self::Trace, frame: Bytes, _request_id: u64, _timeout_us: u64) -> Bytes {
+        frame
+    }
+    /// Records how an attempt has ended.
+    fn trace_result(_trace: &Self::Trace, _result: &Result<Frame, Failure>) {}
+
+    /// Whether a mutant is enabled. Production keeps the default, so the compiler removes mutants.
+    #[inline]
+    fn errs(&self, _mistake: Mistake) -> bool {
+        false
+    }
+}

@@ -1,0 +1,50 @@
+//! Requests to the control plane, which runs beside the leader of the catalogue.
+
+use crate::routing::catalogue::catalogue_table;
+use bytes::Bytes;
+use evenkeel_caller::{Destination, Effect, Request, Route};
+use evenkeel_wire::{DecodeError, Frame, Message, encode};
+
+/// A message that the control plane handles.
+pub(crate) trait ControlMessage: Message {
+    type Answer;
+    const EFFECT: Effect;
+
+    fn read(frame: &Frame) -> Result<Self::Answer, DecodeError>;
+}
+
+/// The request that carries such a message.
+pub(crate) struct Control<'a, M>(pub(crate) &'a M);
+
+impl<M: ControlMessage> Request for Control<'_, M> {
+    type Answer = M::Answer;
+    const EFFECT: Effect = M::EFFECT;
+
+    fn destination(&self) -> Destination<'_> {
+        Destination::owner(catalogue_table(), b"")
+    }
+
+    fn encode(&self, _: &Route, request_id: u64, timeout_us: u64) -> Bytes {
+        encode(self.0, request_id, timeout_us)
+    }
+
+    fn read(&self, _: &Route, frame: &Frame) -> Result<M::Answer, DecodeError> {
+        M::read(frame)
+    }
+}
+
+/// Implements [`ControlMessage`] from `message => answer, decoder`. By default a message is a write that is not retried.
+macro_rules! control_requests {
+    (as $effect:ident: $($message:ty => $answer:ty, $read:expr);* $(;)?) => {
+        $(impl $crate::admin::control::ControlMessage for $message {
+            type Answer = $answer;
+            const EFFECT: evenkeel_caller::Effect = evenkeel_caller::Effect::$effect;
+
+            fn read(frame: &evenkeel_wire::Frame) -> Result<$answer, evenkeel_wire::DecodeError> {
+                $read(frame)
+            }
+        })*
+    };
+    ($($requests:tt)*) => { control_requests!(as Write: $($requests)*); };
+}
+pub(crate) use control_requests;

@@ -1,0 +1,145 @@
+//! Runs [`evenkeel_caller`] on QUIC and tokio.
+
+use crate::client::{Inner, random};
+use crate::routing::lookups::Asked;
+use crate::telemetry::trace::{Trace, note_answer, note_asked};
+use crate::transport::exchange::connected;
+use crate::transport::links::Link;
+use bytes::Bytes;
+use evenkeel_caller::{
+    Answered, CallerState, Error, Failure, Hint, LaneChoice, LookupMode, Route, RouteCache, Target,
+    Transport, lock,
+};
+use evenkeel_model::{Place, TableId};
+use evenkeel_wire::message::{LookUp, Traced};
+use evenkeel_wire::{Frame, encode};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, sleep, timeout_at};
+
+impl Transport for Inner {
+    type Instant = Instant;
+    type Elapsed = Elapsed;
+    type Link = Arc<Link>;
+    type Lookup = Asked;
+    type Trace = Trace;
+
+    fn state(&self) -> &CallerState {
+        &self.state
+    }
+
+    fn cache(&self) -> &Mutex<RouteCache> {
+        &self.lookups.cache
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn microseconds(&self, instant: Instant) -> u64 {
+        u64::try_from(instant.saturating_duration_since(self.started).as_micros()).unwrap_or(u64::MAX)
+    }
+
+    fn wall_ns(&self) -> u64 {
+        u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos()).unwrap_or(u64::MAX)
+    }
+
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
+        sleep(duration)
+    }
+
+    fn random(&self) -> u64 {
+        random()
+    }
+
+    fn timeout_at<F: Future>(
+        &self,
+        deadline: Instant,
+        future: F,
+    ) -> impl Future<Output = Result<F::Output, Elapsed>> {
+        timeout_at(deadline, future)
+    }
+
+    /// Nodes know newer addresses than metadata servers, which may know more nodes.
+    fn address(&self, place: Place) -> Option<Target> {
+        self.links.dialer().target(place).or_else(|| lock(&self.lookups.cache).target(place))
+    }
+
+    fn link(&self, target: &Target) -> Arc<Link> {
+        self.links.link(target)
+    }
+
+    fn peer(link: &Arc<Link>) -> &Target {
+        link.target()
+    }
+
+    fn is_usable(&self, target: &Target) -> bool {
+        !self.links.link(target).is_suspected()
+    }
+
+    fn suspect(&self, link: &Arc<Link>) {
+        link.suspect();
+    }
+
+    async fn exchange(
+        &self,
+        link: &Arc<Link>,
+        lane: LaneChoice,
+        encode: impl FnOnce(u64) -> Bytes,
+        sent: &mut bool,
+    ) -> Result<Frame, String> {
+        let connection = match link.up() {
+            Some(connection) => connection,
+            None => connected(link).await?,
+        };
+        connection.request(lane, encode, sent).await.map_err(|lost| lost.to_string())
+    }
+
+    fn start_lookup(&self, mode: LookupMode<&Arc<Link>>, query: LookUp<'_>, deadline: Instant) -> Asked {
+        self.lookups.ask(mode, query, deadline)
+    }
+
+    async fn lookup_result(&self, lookup: &Asked, deadline: Instant) -> Result<Answered, Failure> {
+        lookup.answer(deadline).await
+    }
+
+    fn lookup_server(lookup: &Asked) -> Option<&Arc<Link>> {
+        lookup.server()
+    }
+
+    fn has_metadata_servers(&self) -> bool {
+        !self.lookups.servers.are_missing()
+    }
+
+    async fn lookup_in_catalogue(&self, query: LookUp<'_>, deadline: Instant) -> Result<Answered, Error> {
+        self.look_up_formerly(query.table, query.sought, query.key, deadline).await
+    }
+
+    async fn catalogue_route(&self, unreachable: Option<&Arc<Route>>) -> Result<Arc<Route>, Error> {
+        match self.holders.route().filter(|_| unreachable.is_none()) {
+            Some(route) => Ok(route),
+            // Boxed to keep the futures of requests small.
+            None => Box::pin(self.catalogue(unreachable)).await,
+        }
+    }
+
+    fn record_leader(&self, route: &Route, leader: &Target, hint: &Hint) {
+        match route.table {
+            TableId::CATALOGUE => self.holders.lead(route, leader, hint),
+            _ => route.replicas.prefer(leader),
+        }
+    }
+
+    fn trace_attempt(trace: &Trace, target: &Target) {
+        note_asked(trace, target);
+    }
+
+    fn trace_frame(trace: &Trace, frame: Bytes, request_id: u64, timeout_us: u64) -> Bytes {
+        encode(&Traced { id: &trace.id, frame: &frame }, request_id, timeout_us)
+    }
+
+    fn trace_result(trace: &Trace, result: &Result<Frame, Failure>) {
+        note_answer(trace, result);
+    }
+}
