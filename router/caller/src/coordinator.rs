@@ -181,7 +181,7 @@ pub async fn transact<H: TransactionHost>(
         None => RequestName { token: unique_id(host.caller().0), hash: 0 },
     };
     let (is_named, items_max) = (name.is_some(), TRANSACTION_ITEMS_MAX);
-    Coordinator { host, options, actions, is_named, request, time: 0, items_max, were_apart: false }
+    Coordinator { host, options, actions, is_named, request, times: Vec::new(), items_max, were_apart: false }
         .run()
         .await
 }
@@ -194,8 +194,8 @@ struct Coordinator<'a, H: TransactionHost> {
     /// Whether the request has a name of its own, by which others may know it.
     is_named: bool,
     request: RequestName,
-    /// The time of the next attempt, in nanoseconds since the Unix epoch, if partitions have said which one suits; else 0.
-    time: u64,
+    /// The timestamp of each action in the next attempt; empty until a partition has rejected the wall clock.
+    times: Vec<u64>,
     /// Most items of one group.
     items_max: usize,
     /// Whether the groups of the last attempt were no longer in one partition each.
@@ -247,10 +247,11 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
                         return Err(Error::Overloaded { message: message.to_owned() });
                     }
                     self.were_apart = verdict == Verdict::Apart;
-                    let suits = attempt.latest() + u64::from(misfits) * AHEAD_NS;
-                    self.time = if self.were_apart { 0 } else { suits };
                     if self.were_apart {
+                        self.times.clear();
                         self.items_max = attempt.largest().div_ceil(2);
+                    } else {
+                        self.times = attempt.next_times(u64::from(misfits) * AHEAD_NS);
                     }
                     continue;
                 }
@@ -268,9 +269,7 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
         let parts: Vec<Part<'_>> = self.actions.iter().map(Transact::part).collect();
         let groups =
             self.host.caller().grouped(&parts, self.items_max, self.options, self.were_apart).await?;
-        // The own clock may be the one that is ahead.
-        let time = if self.time > 0 { self.time } else { self.host.caller().0.wall_ns() };
-        Ok(Attempt::new(self.host, self.options, self.actions, groups, self.request, time))
+        Ok(Attempt::new(self.host, self.options, self.actions, groups, self.request, &self.times))
     }
 }
 

@@ -4,7 +4,7 @@ use super::parts::{Answer, FinishPart, PreparePart};
 use super::{Backoff, Transact, TransactReason, Transacted, ledger, unique_id};
 use crate::mistakes::FINISHED_BEFORE_DECIDED;
 use crate::{Error, Heard, Options, Step, Transaction, TransactionHost, Transport, Verdict, join_all};
-use evenkeel_wire::message::{ReasonCode, RequestName};
+use evenkeel_wire::message::{PreparedState, ReasonCode, RequestName};
 
 /// An attempt, and what was learnt in it.
 pub(super) struct Attempt<'a, H: TransactionHost> {
@@ -15,7 +15,10 @@ pub(super) struct Attempt<'a, H: TransactionHost> {
     pub(super) groups: Vec<Vec<usize>>,
     pub(super) number: u128,
     pub(super) request: RequestName,
+    /// The coordinator's wall clock at the start.
     pub(super) time: u64,
+    /// The timestamp of each action, if that clock was rejected.
+    times: Vec<u64>,
     /// When it was decided; 0 before.
     decided: u64,
     /// What groups have answered.
@@ -34,11 +37,12 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         actions: &'a [Transact],
         groups: Vec<Vec<usize>>,
         request: RequestName,
-        time: u64,
+        times: &[u64],
     ) -> Attempt<'a, H> {
+        let (time, times) = (host.caller().0.wall_ns(), times.to_vec());
         let answers = groups.iter().map(|_| None).collect();
         let (number, decided, error) = (unique_id(host.caller().0), 0, None);
-        Attempt { host, options, actions, groups, number, request, time, decided, answers, error }
+        Attempt { host, options, actions, groups, number, request, time, times, decided, answers, error }
     }
 
     /// Does all steps; yields what has become of it.
@@ -51,7 +55,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
             }
             if steps.contains(&Step::Decide) {
                 // Partitions go on from this time, so it is none of a clock that they have not agreed to.
-                self.decided = self.latest().max(self.time) + 1;
+                self.decided = (0..self.groups.len()).map(|group| self.clock_of(group)).fold(0, u64::max) + 1;
             }
             let doing: Vec<_> = steps.iter().map(|step| self.run_step(*step)).collect();
             let ended = join_all(doing).await;
@@ -125,9 +129,30 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         }
     }
 
-    /// The greatest time that a group has answered.
-    pub(super) fn latest(&self) -> u64 {
-        self.answers.iter().flatten().map(|answer| answer.latest).max().unwrap_or(0)
+    /// The timestamp with which these actions are prepared.
+    pub(super) fn time_of(&self, places: &[usize]) -> u64 {
+        places.iter().filter_map(|place| self.times.get(*place).copied()).max().unwrap_or(self.time)
+    }
+
+    /// The latest time that a group has reported or accepted.
+    fn clock_of(&self, group: usize) -> u64 {
+        let sent = self.time_of(&self.groups[group]);
+        match &self.answers[group] {
+            Some(answer) if answer.state == PreparedState::OtherTime => answer.latest,
+            Some(answer) => answer.latest.max(sent),
+            None => sent,
+        }
+    }
+
+    /// The timestamp of each action in a retry. Each follows the clock of its own partition: if those are far apart, no
+    /// single time suits them all.
+    pub(super) fn next_times(&self, margin_ns: u64) -> Vec<u64> {
+        let mut times = vec![0; self.actions.len()];
+        for (group, places) in self.groups.iter().enumerate() {
+            let time = self.clock_of(group) + margin_ns;
+            places.iter().for_each(|place| times[*place] = time);
+        }
+        times
     }
 
     /// How many items the largest group has.

@@ -70,7 +70,7 @@ impl<H: TransactionHost> Request for PreparePart<'_, H> {
             partition,
             generation,
             transaction: self.attempt.number,
-            time: self.attempt.time,
+            time: self.attempt.time_of(self.places),
             is_alone: self.attempt.groups.len() == 1,
             request: self.attempt.request,
             has_first: self.places[0] == 0,

@@ -2,13 +2,16 @@
 
 use crate::fake::{Action, Cluster, table_row};
 use crate::{item, until};
-use evenkeel_client::testing::{Failure, Request};
+use evenkeel_client::testing::{self, Failure, Request};
 use evenkeel_client::{Client, Error, Transaction, TransactionFailure, attribute, encode_item};
 use evenkeel_model::catalogue::duties::LEDGER;
 use evenkeel_model::catalogue::duties::ledger::{LedgerRow, State};
 use evenkeel_model::{ItemView, KeyType};
-use evenkeel_wire::Kind;
+use evenkeel_wire::message::{Finish, Prepare, Prepared, PreparedState};
+use evenkeel_wire::{Kind, decode};
 use serde::Deserialize;
+use std::sync::mpsc;
+use std::time::UNIX_EPOCH;
 
 /// They lie in several partitions.
 const KEYS: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
@@ -204,4 +207,38 @@ async fn keys_that_overflow_the_ledger_row_are_rejected_before_anything_is_locke
     assert!(error.contains("use fewer items or shorter keys"), "{error}");
     assert_eq!(cluster.seen(Kind::Prepare), 0);
     delete(60).await.unwrap();
+}
+
+#[tokio::test]
+async fn partitions_whose_clocks_are_an_hour_apart_commit_after_one_retry() {
+    const HOUR_NS: u64 = 3_600_000_000_000;
+    let cluster = testing::Cluster::start().await;
+    cluster.change(|data| data.add_table(&table_row(5, "spread", None), 4));
+    let now = UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64;
+    let ((rejected, rejections), (committed, commits)) = (mpsc::channel(), mpsc::channel());
+    cluster.intercept(move |request| {
+        if let Ok(finish) = decode::<Finish>(request.frame())
+            && finish.commits
+        {
+            committed.send(u64::from(finish.decided)).unwrap();
+        }
+        let Ok(prepare) = decode::<Prepare>(request.frame()) else { return Some(request) };
+        let latest = if prepare.has_first { now + HOUR_NS } else { now };
+        if (latest + 1..latest + HOUR_NS / 2).contains(&prepare.time.into()) {
+            return Some(request);
+        }
+        rejected.send(()).unwrap();
+        request.send(request.reply(&Prepared {
+            state: PreparedState::OtherTime,
+            latest,
+            reasons: Vec::new(),
+        }));
+        None
+    });
+    let client = cluster.client().await;
+    put_all(&client, 1).await.unwrap();
+    assert!(all_are(&client, 1).await);
+    assert_eq!(rejections.try_iter().count(), 1);
+    let commits: Vec<u64> = commits.try_iter().collect();
+    assert!(commits.len() > 1 && commits.iter().all(|time| *time > now + HOUR_NS), "{commits:?}");
 }
