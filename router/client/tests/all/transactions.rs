@@ -183,7 +183,7 @@ async fn what_no_transaction_may_be_is_refused_before_anything_is_sent() {
         (client.transaction(), "a transaction must have 1 to 100 items, not 0"),
         (many, "a transaction must have 1 to 100 items, not 101"),
         (put_all(&client, 1).delete("spread", "a"), "a transaction may include each item only once"),
-        (large, "the items of a transaction have 4400"),
+        (large, "the items of a transaction total 4400"),
     ];
     for (transaction, expected) in cases {
         let refused = transaction.await.unwrap_err().to_string();
