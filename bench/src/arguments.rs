@@ -1,13 +1,32 @@
 //! What `evenkeel bench` is told. No logic, so that help text and defaults are read in one place.
 
-use clap::{Args, Subcommand};
+use clap::{Args, Command, Subcommand};
 use std::path::PathBuf;
 
 /// Arguments of `evenkeel bench`.
 #[derive(Args, Debug)]
+#[command(help_template = help_template())]
 pub struct BenchArguments {
     #[command(subcommand)]
     pub(crate) command: BenchCommand,
+}
+
+/// The commands that measure a user's cluster or machine, in the order of the help. All others are experiments.
+const USER_COMMANDS: [&str; 7] = ["run", "ab", "knee", "compare", "verify", "disk", "budget"];
+
+/// Lists the commands under two headings; clap itself has only one.
+fn help_template() -> String {
+    let all = BenchCommand::augment_subcommands(Command::new("bench"));
+    let line = |command: &Command| {
+        format!("  {:<12}{}\n", command.get_name(), command.get_about().unwrap_or_default())
+    };
+    let tools: String = USER_COMMANDS.iter().filter_map(|name| all.find_subcommand(name)).map(line).collect();
+    let others = all.get_subcommands().filter(|command| !USER_COMMANDS.contains(&command.get_name()));
+    let experiments: String = others.filter(|command| !command.is_hide_set()).map(line).collect();
+    format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\nCommands:\n{tools}\n\
+         Experiments on Evenkeel's internals:\n{experiments}\nOptions:\n{{options}}{{after-help}}"
+    )
 }
 
 /// The benches there are.

@@ -20,12 +20,12 @@ mod depths;
 use crate::error::BenchError;
 use crate::quick::temporary_directory;
 use crate::report::Aim;
-use crate::span;
 use crate::target::{AccessArguments, Address};
 use clap::Args;
 use depths::{Cost, Depths, Goal};
 use evenkeel_load::Kind;
 use evenkeel_local::{LocalCluster, LocalConfig};
+use evenkeel_units::duration;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub struct BudgetArguments {
     #[arg(long, value_name = "RATE", default_value_t = 1000.0)]
     rate: f64,
     /// Measurement duration per layer.
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = span::parse)]
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration::parse)]
     duration: Duration,
     /// Use this target instead of starting a cluster; may be repeated, lowest layer first.
     #[arg(long, value_name = "URL")]

@@ -184,7 +184,7 @@ struct Asker {
 
 impl Asker {
     fn new(send: SendStream, receive: RecvStream, answer_bytes: usize) -> Asker {
-        Asker { send, receive, answer_bytes, tally: Tally::new(), sent: VecDeque::new(), next_id: 1 }
+        Asker { send, receive, answer_bytes, tally: Tally::default(), sent: VecDeque::new(), next_id: 1 }
     }
 
     async fn run(mut self, in_flight: u64, lasts: Duration) -> Measured {

@@ -12,7 +12,6 @@ mod children;
 mod figures;
 mod floors;
 mod own;
-mod steps;
 
 use crate::arguments::{EngineArguments, StepArguments};
 use crate::error::BenchError;
@@ -20,6 +19,7 @@ use crate::plot::{self, Scale, Series, Timeline};
 use crate::quick::{check_span, temporary_directory};
 use children::{Child, Settings};
 pub(crate) use children::{Child as EngineChild, Settings as EngineSettings};
+use evenkeel_load::steps;
 use figures::Report;
 pub(crate) use floors::Blocks;
 use floors::Floors;
@@ -213,7 +213,7 @@ fn draw(file: &Path, report: &Report, children: &[Child], measured: &[Measured])
     let title = "uniform overwrites, 32 writers, each durable";
     let timeline =
         Timeline { title, unit: "puts per second", scale: Scale::Linear, series: &series, marks: &[] };
-    plot::bars(file, &report.title(), &report.bars(), Some(&timeline))
+    Ok(plot::bars(file, &report.title(), &report.bars(), Some(&timeline))?)
 }
 
 #[cfg(test)]

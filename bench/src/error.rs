@@ -42,6 +42,12 @@ pub enum BenchError {
     /// The identities for the echo could not be made.
     #[error(transparent)]
     Certificates(#[from] CertificateError),
+    /// The HTTP target is misconfigured.
+    #[error(transparent)]
+    Endpoint(#[from] evenkeel_http::EndpointError),
+    /// A plot could not be drawn or written.
+    #[error(transparent)]
+    Plot(#[from] crate::plot::PlotError),
     /// A phase could not be run at all.
     #[error("{phase}: {reason}")]
     Phase {

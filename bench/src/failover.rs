@@ -6,21 +6,20 @@
 
 use crate::arguments::{FailoverArguments, Signal};
 use crate::error::BenchError;
-use crate::items::{self, Template, Versions};
-use crate::load;
+use crate::items::{self, Versions};
+use crate::load::{self, Lasting, Outcome};
 use crate::native;
 use crate::pace::{self, Gap, Success};
 use crate::plot::{self, Mark, Scale, Series, Span, Timeline};
 use crate::quick::temporary_directory;
 use crate::replicated::{Leads, send, until_whole};
-use evenkeel_client::{Client, ClientConfig, Error};
+use evenkeel_client::Client;
 use evenkeel_local::{LocalCluster, LocalConfig};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::task::LocalSet;
 
 const PHASE: &str = "failover";
 const WRITERS: usize = 8;
@@ -63,56 +62,51 @@ pub fn run(arguments: &FailoverArguments) -> Result<(), BenchError> {
 fn look(cluster: &LocalCluster, signal: Signal) -> Result<Vec<Success>, BenchError> {
     let config = native::config(&cluster.client_file())?;
     native::prepare(&config, &Arc::new(Versions::new()))?;
-    load::runtime()
-        .map_err(BenchError::in_phase(PHASE))?
-        .block_on(LocalSet::new().run_until(write_and_look(config, cluster, signal)))
+    load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
+        let client = Client::connect(config).await.map_err(BenchError::in_phase(PHASE))?;
+        let successes = write_through_failover(&client, cluster, signal.name(), BEFORE, AFTER).await;
+        client.close().await;
+        successes
+    })
 }
 
-async fn write_and_look(
-    config: ClientConfig,
+/// Writes to one partition for `before`, signals its leader, and writes on for `after`.
+pub(crate) async fn write_through_failover(
+    client: &Client,
     cluster: &LocalCluster,
-    signal: Signal,
+    signal: &str,
+    before: Duration,
+    after: Duration,
 ) -> Result<Vec<Success>, BenchError> {
-    let fault = |error: Error| BenchError::Phase { phase: PHASE, reason: error.to_string() };
-    let client = Client::connect(config).await.map_err(fault)?;
-    let partition = until_whole(&client).await?;
+    let partition = until_whole(client).await?;
     let leader = partition.replicas.iter().find(|replica| replica.state.is_ok_and_leads());
     let node = leader.expect("looked at by until_whole").node;
-    let table = client.table(items::TABLE).await.map_err(fault)?;
+    let table = client.table(items::TABLE).await.map_err(BenchError::in_phase(PHASE))?;
     let is_owned =
         |key: &Vec<u8>| *key >= partition.lower && partition.upper.as_ref().is_none_or(|upper| key < upper);
     let numbers: Rc<[u32]> =
         (0..items::ITEMS).filter(|&number| is_owned(&items::encoded_key(number))).collect();
-    let (successes, over) = (Rc::new(RefCell::new(Vec::new())), Rc::new(Cell::new(false)));
-    let began = Instant::now();
-    let writers: Vec<_> = (0..WRITERS)
-        .map(|writer| {
-            let (client, table, numbers) = (client.clone(), table.clone(), numbers.clone());
-            let (successes, over) = (successes.clone(), over.clone());
-            tokio::task::spawn_local(async move {
-                let mut item = Template::encoded_item();
-                for number in numbers.iter().cycle().skip(writer * 100) {
-                    if over.get() {
-                        return;
-                    }
-                    let (key, sent) = (items::encoded_key(*number), Instant::now());
-                    if client.put_encoded(&table, &key, item.fill(*number, 0), false).await.is_ok() {
-                        let success = Success { at: began.elapsed(), took: sent.elapsed() };
-                        successes.borrow_mut().push(success);
-                    }
-                }
-            })
+    let (successes, began) = (Rc::new(RefCell::new(Vec::new())), Instant::now());
+    let writer = |writer: usize| {
+        let (client, table, numbers) = (client.clone(), table.clone(), numbers.clone());
+        let (successes, mut item, mut next) = (successes.clone(), items::encoded_item(), writer * 100);
+        load::FromFn(async move || {
+            let number = numbers[next % numbers.len()];
+            next += 1;
+            let (key, sent) = (items::encoded_key(number), Instant::now());
+            if let Err(error) = client.put_encoded(&table, &key, item.fill(number, 0), false).await {
+                return Outcome::Failed(error.to_string());
+            }
+            successes.borrow_mut().push(Success { at: began.elapsed(), took: sent.elapsed() });
+            Outcome::Right
         })
-        .collect();
-    tokio::time::sleep(BEFORE).await;
-    let sent = send(signal.name(), &cluster.pid_file(node.0));
-    tokio::time::sleep(AFTER).await;
-    over.set(true);
-    for writer in writers {
-        writer.await.map_err(BenchError::in_phase(PHASE))?;
-    }
-    sent?;
-    client.close().await;
+    };
+    let signalling = async {
+        tokio::time::sleep_until((began + before).into()).await;
+        send(signal, &cluster.pid_file(node.0))
+    };
+    let writing = load::run((0..WRITERS).map(writer).collect(), Lasting::Time(before + after));
+    tokio::join!(signalling, writing).0?;
     Ok(successes.take())
 }
 

@@ -90,7 +90,7 @@ async fn append(
     per_second: f64,
     lasts: Duration,
 ) -> Measured {
-    let mut tally = Tally::new();
+    let mut tally = Tally::default();
     let mut buffer = disk.buffer(frame_bytes);
     buffer.fill(0x5a);
     let mut offset = 0;
@@ -125,7 +125,7 @@ async fn append(
 }
 
 async fn write_and_flush(disk: &UringDisk, lasts: Duration) -> (Measured, Measured) {
-    let (mut writes, mut flushes) = (Tally::new(), Tally::new());
+    let (mut writes, mut flushes) = (Tally::default(), Tally::default());
     let mut buffer = disk.buffer(BLOCK_BYTES);
     buffer.fill(0x5a);
     let mut offset = 0;

@@ -8,14 +8,15 @@
 use crate::arguments::FrontArguments;
 use crate::error::BenchError;
 use crate::items::{self, Versions};
-use crate::load::Lasting;
+use crate::load::{self, Lasting};
 use crate::native::Access;
 use crate::quick::{check_span, temporary_directory};
 use crate::tally::Measured;
 use crate::{http, native};
+use bytes::Bytes;
+use evenkeel_http::{Connections, Endpoint};
 use evenkeel_local::{LocalCluster, LocalConfig};
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -108,18 +109,12 @@ fn keep_busy(address: SocketAddr, beside: Beside, over: &AtomicBool) -> Result<u
         }
         Beside::Batches => ("BatchWriteItem", batch(), Duration::from_secs(1)),
     };
-    let head = format!(
-        "POST / HTTP/1.1\r\nhost: {address}\r\nx-amz-target: DynamoDB_20120810.{target}\r\n\
-         content-type: application/x-amz-json-1.0\r\ncontent-length: {}\r\n\r\n",
-        body.len()
-    );
-    let request = [head.as_bytes(), body.as_bytes()].concat();
-    let mut stream = TcpStream::connect(address).map_err(BenchError::in_phase(PHASE))?;
+    let (body, router) = (Bytes::from(body), Connections::lazy(Endpoint::plain(address), 1));
+    let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
     let mut answered = 0;
     while !over.load(Ordering::Relaxed) {
         let next = Instant::now() + every;
-        stream.write_all(&request).map_err(BenchError::in_phase(PHASE))?;
-        read_answer(&mut stream).map_err(BenchError::in_phase(PHASE))?;
+        runtime.block_on(router.ask(target, body.clone())).map_err(BenchError::in_phase(PHASE))?;
         answered += 1;
         while Instant::now() < next && !over.load(Ordering::Relaxed) {
             std::thread::sleep(Duration::from_millis(5));
@@ -140,23 +135,4 @@ fn batch() -> String {
     };
     let items: Vec<String> = (0..BATCH_ITEMS).map(item).collect();
     format!("{{\"RequestItems\":{{\"{}\":[{}]}}}}", items::TABLE, items.join(","))
-}
-
-fn read_answer(stream: &mut TcpStream) -> Result<(), String> {
-    let mut bytes = Vec::new();
-    let mut chunk = vec![0; 256 * 1024];
-    loop {
-        let read = stream.read(&mut chunk).map_err(|error| error.to_string())?;
-        if read == 0 {
-            return Err("the connection was closed".to_owned());
-        }
-        bytes.extend_from_slice(&chunk[..read]);
-        match http::answer_bytes(&bytes).map_err(|error| error.to_string())? {
-            Some((true, all)) if bytes.len() >= all => return Ok(()),
-            Some((false, all)) if bytes.len() >= all => {
-                return Err(String::from_utf8_lossy(&bytes).into_owned());
-            }
-            _ => {}
-        }
-    }
 }

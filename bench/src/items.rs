@@ -27,19 +27,17 @@ pub fn encoded_key(number: u32) -> Vec<u8> {
     encode_key(&KeyValue::S(format!("{number:010}")), None)
 }
 
-impl Template {
-    /// The stored form of the items.
-    pub fn encoded_item() -> Template {
-        Template::encoded_item_of(ITEM_BYTES)
-    }
+/// The stored form of the items.
+pub fn encoded_item() -> Template {
+    encoded_item_of(ITEM_BYTES)
+}
 
-    /// The stored form of items of another size by DynamoDB's rules.
-    pub fn encoded_item_of(item_bytes: usize) -> Template {
-        Template::new(encode_item(&Attributes::from_iter([
-            (KEY_NAME, AttributeValue::S(NUMBER_MARK.to_owned())),
-            (VALUE_NAME, AttributeValue::S(value_of(item_bytes))),
-        ])))
-    }
+/// The stored form of items of another size by DynamoDB's rules.
+pub fn encoded_item_of(item_bytes: usize) -> Template {
+    Template::new(encode_item(&Attributes::from_iter([
+        (KEY_NAME, AttributeValue::S(NUMBER_MARK.to_owned())),
+        (VALUE_NAME, AttributeValue::S(value_of(item_bytes))),
+    ])))
 }
 
 /// Body of a PutItem, with marks.
@@ -124,12 +122,12 @@ mod tests {
             (KEY_NAME, AttributeValue::S("0000000042".to_owned())),
             (VALUE_NAME, AttributeValue::S(value().replace(VERSION_MARK, "0000000007"))),
         ]);
-        let mut template = Template::encoded_item();
+        let mut template = encoded_item();
         let filled = template.fill(42, 7);
         assert_eq!(filled, encode_item(&made));
         let view = ItemView::check(filled).unwrap();
         assert_eq!(view.header().item_bytes as usize, ITEM_BYTES);
-        let larger = Template::encoded_item_of(4_000).fill(42, 7).to_vec();
+        let larger = encoded_item_of(4_000).fill(42, 7).to_vec();
         assert_eq!(ItemView::check(&larger).unwrap().header().item_bytes, 4_000);
         for body in [put_body(), got_body(), get_body()] {
             let mut template = Template::new(body.into_bytes());

@@ -164,7 +164,7 @@ fn operate(
             operation,
             pause,
             numbers: Numbers::of(slot, in_flight),
-            item: Template::encoded_item(),
+            item: items::encoded_item(),
             versions: Arc::clone(versions),
         });
         let slots: Vec<NativeSlot> = slots.collect();

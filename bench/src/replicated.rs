@@ -6,35 +6,31 @@
 //! round. Then, again and again, the node that leads a partition is killed, or told to stop, while writes to that
 //! partition go on: the gap is the longest time without a successful one.
 
-mod exchange;
 mod peers;
 pub(crate) mod process;
 
 use crate::arguments::ReplicatedArguments;
 use crate::error::BenchError;
-use crate::items::{self, Template, Versions};
+use crate::failover::write_through_failover;
+use crate::items::{self, Versions};
 use crate::load::{self, Lasting};
 use crate::native::{self, Access};
+use crate::pace;
 use crate::quick::{check_span, temporary_directory};
 use crate::report::{Aim, Row, median};
 use crate::tally::Measured;
-use evenkeel_client::{Client, ClientConfig, Error, PartitionDescription};
+use evenkeel_client::{Client, ClientConfig, PartitionDescription};
+use evenkeel_load::exchange::{self, Load, System};
 use evenkeel_local::{LocalCluster, LocalConfig};
-use exchange::{Load, System};
 use peers::Peers;
-use std::cell::{Cell, RefCell};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::task::LocalSet;
 
 const PHASE: &str = "replicated";
-/// Writes in flight while a node is stopped.
-const WRITERS: usize = 8;
 /// How long writes go on before a node is stopped, and after.
 const BEFORE: Duration = Duration::from_secs(1);
 const AFTER: Duration = Duration::from_secs(5);
@@ -310,50 +306,13 @@ impl Cluster {
 /// Kills or stops a leader while writes to its partition go on; yields the longest time without a success, in
 /// milliseconds.
 fn gap(config: &ClientConfig, cluster: &LocalCluster, signal: &str) -> Result<f64, BenchError> {
-    load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(LocalSet::new().run_until(async {
-        let fault = |error: Error| BenchError::Phase { phase: PHASE, reason: error.to_string() };
-        let client = Client::connect(config.clone()).await.map_err(fault)?;
-        let partition = until_whole(&client).await?;
-        let leader = partition.replicas.iter().find(|replica| replica.state.is_ok_and_leads());
-        let node = leader.expect("looked at by until_whole").node;
-        let table = client.table(items::TABLE).await.map_err(fault)?;
-        let is_owned = |key: &Vec<u8>| {
-            *key >= partition.lower && partition.upper.as_ref().is_none_or(|upper| key < upper)
-        };
-        let numbers: Vec<u32> =
-            (0..items::ITEMS).filter(|&number| is_owned(&items::encoded_key(number))).collect();
-        let successes = Rc::new(RefCell::new(Vec::new()));
-        let over = Rc::new(Cell::new(false));
-        let mut writers = Vec::new();
-        for writer in 0..WRITERS {
-            let (client, table, numbers) = (client.clone(), table.clone(), numbers.clone());
-            let (successes, over) = (successes.clone(), over.clone());
-            writers.push(tokio::task::spawn_local(async move {
-                let mut item = Template::encoded_item();
-                for number in numbers.iter().cycle().skip(writer * 100) {
-                    if over.get() {
-                        return;
-                    }
-                    let (key, stored) = (items::encoded_key(*number), item.fill(*number, 0));
-                    if client.put_encoded(&table, &key, stored, false).await.is_ok() {
-                        successes.borrow_mut().push(Instant::now());
-                    }
-                }
-            }));
-        }
-        tokio::time::sleep(BEFORE).await;
-        let went = Instant::now();
-        let sent = send(signal, &cluster.pid_file(node.0));
-        tokio::time::sleep(AFTER).await;
-        over.set(true);
-        for writer in writers {
-            writer.await.map_err(BenchError::in_phase(PHASE))?;
-        }
-        sent?;
+    load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
+        let client = Client::connect(config.clone()).await.map_err(BenchError::in_phase(PHASE))?;
+        let successes = write_through_failover(&client, cluster, signal, BEFORE, AFTER).await?;
         until_whole(&client).await?;
         client.close().await;
-        Ok(longest(&successes.borrow(), went))
-    }))
+        Ok(longest(successes.iter().map(|success| success.at)))
+    })
 }
 
 /// Short forms for what a replica says about itself.
@@ -367,17 +326,13 @@ impl Leads for Result<evenkeel_client::ReplicaReport, String> {
     }
 }
 
-/// The longest time without a success, from the last one before a moment on.
-fn longest(successes: &[Instant], went: Instant) -> f64 {
-    let mut after: Vec<Instant> = successes.iter().copied().filter(|at| *at > went).collect();
-    after.sort();
-    let mut last = went;
-    let mut longest = Duration::ZERO;
-    for at in after.into_iter().chain([went + AFTER]) {
-        longest = longest.max(at.saturating_duration_since(last));
-        last = at;
-    }
-    longest.as_secs_f64() * 1000.0
+/// The longest time without a success after the signal, in milliseconds.
+fn longest(successes: impl IntoIterator<Item = Duration>) -> f64 {
+    let since_signal = successes.into_iter().filter_map(|at| at.checked_sub(BEFORE));
+    // A write that ends after the measurement still closes its gap.
+    let times: Vec<Duration> = since_signal.collect();
+    let end = times.last().map_or(AFTER, |last| AFTER.max(*last));
+    pace::longest_gap(times.into_iter(), end).lasted.as_secs_f64() * 1000.0
 }
 
 pub(crate) fn send(signal: &str, pid_file: &Path) -> Result<(), BenchError> {
@@ -465,11 +420,10 @@ mod tests {
 
     #[test]
     fn the_longest_gap_counts_from_the_moment_and_to_the_end() {
-        let went = Instant::now();
-        let at = |ms: u64| went + Duration::from_millis(ms);
-        assert_eq!(longest(&[at(10), at(1210), at(1220), at(4900)], went), 3680.0);
-        assert_eq!(longest(&[at(4000)], went), 4000.0);
-        assert_eq!(longest(&[], went), AFTER.as_secs_f64() * 1000.0);
+        let at = |ms: u64| BEFORE + Duration::from_millis(ms);
+        assert_eq!(longest([at(10), at(1210), at(1220), at(4900)]), 3680.0);
+        assert_eq!(longest([at(4000)]), 4000.0);
+        assert_eq!(longest([]), AFTER.as_secs_f64() * 1000.0);
     }
 
     #[test]
@@ -488,7 +442,8 @@ mod tests {
 
     #[test]
     fn a_ratio_is_the_median_of_the_rounds_ratios_or_nothing() {
-        let round = |p50_us: f64| Measured { p50_us, ..Tally::new().measure(Duration::from_secs(1), None) };
+        let round =
+            |p50_us: f64| Measured { p50_us, ..Tally::default().measure(Duration::from_secs(1), None) };
         let mut measured: Vec<Vec<Measured>> = PHASES.iter().map(|_| Vec::new()).collect();
         measured[place(THREE_PUT, 1)] = [10.0, 90.0, 20.0].map(round).into();
         assert_eq!(RATIOS[1].of(&measured), None);

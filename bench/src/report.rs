@@ -2,6 +2,7 @@
 //! their aims.
 
 use crate::tally::Measured;
+pub(crate) use evenkeel_report::figure;
 use serde::Serialize;
 use std::fmt;
 
@@ -219,11 +220,6 @@ impl fmt::Display for Report {
         }
         Ok(())
     }
-}
-
-/// Formats small figures such as ratios with decimals, and large ones such as rates without.
-pub(crate) fn figure(value: f64) -> String {
-    if value < 100.0 { format!("{value:.2}") } else { format!("{value:.0}") }
 }
 
 #[cfg(test)]

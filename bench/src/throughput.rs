@@ -17,7 +17,7 @@ mod tenants;
 mod watch;
 
 use crate::error::BenchError;
-use crate::items::{self, Template};
+use crate::items::{self};
 use crate::load;
 use crate::native;
 use crate::plot::{self, Mark, Scale, Series, Timeline};
@@ -206,7 +206,7 @@ impl Stage {
     /// Puts the items with the first numbers.
     async fn fill(&self, table: &str, items: u32) -> Result<(), BenchError> {
         let row = self.client.table(table).await.map_err(BenchError::in_phase(PHASE))?;
-        let mut item = Template::encoded_item();
+        let mut item = items::encoded_item();
         for number in 0..items {
             let key = items::encoded_key(number);
             let put = self.client.put_encoded(&row, &key, item.fill(number, 0), false).await;

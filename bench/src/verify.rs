@@ -10,13 +10,13 @@ mod way;
 use crate::error::BenchError;
 use crate::load;
 use crate::results::report::printable;
-use crate::span;
 use crate::target::http::Http;
 use crate::target::native::Native;
 use crate::target::{Protocol, TargetArguments, stop_on_signal};
 use clap::Args;
 use clients::{Plan, Seen};
 use evenkeel_history::{History, Limits, Outcome, Verdict, check, lines, reads};
+use evenkeel_units::duration;
 use std::fs::File;
 use std::io::{BufReader, BufWriter};
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ pub struct VerifyArguments {
     #[command(flatten)]
     target: TargetArguments,
     /// Test duration. The test stops early after a million operations.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span::parse)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration::parse)]
     duration: Duration,
     /// Number of clients, each with one operation in flight.
     #[arg(long, value_name = "NUMBER", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1000))]

@@ -17,7 +17,7 @@ pub fn measure(lasts: Duration) -> Result<Measured, BenchError> {
     let config = CoreConfig { name: "bench-wake".to_owned(), placement: Placement::Unbound };
     let run = move |core: Core| async move {
         let mut alarm = core.alarm().map_err(|error| error.to_string())?;
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         let before = machine::now();
         let start = Instant::now();
         while start.elapsed() < lasts {

@@ -30,7 +30,6 @@ mod metadata;
 mod processes;
 mod routers;
 mod threads;
-pub mod users;
 mod waiting;
 
 pub use client_keys::CLIENT_KEYS;

@@ -8,7 +8,7 @@ const ADDED_RANKS: u64 = 1_000;
 /// A number from 0 up to 1, and never 1 itself.
 pub fn share(random: &mut Random) -> f64 {
     // A float holds 53 bits.
-    (random.next() >> 11) as f64 / (1u64 << 53) as f64
+    (random.draw() >> 11) as f64 / (1u64 << 53) as f64
 }
 
 /// A number of an exponential distribution with mean 1.

@@ -6,26 +6,34 @@
 //! - [`Starts`], [`Pacer`], [`Backlog`]: when operations begin, and whether they come too fast.
 //! - [`run()`]: carries out a plan. [`serve()`] does so for another program.
 //! - [`interval`]: what has ended in a stretch of time.
+//! - [`closed_loop`], [`generator`]: drive the custom operations of experiments, which have no plan.
+//! - [`items`], [`plain`], [`steps`], [`exchange`]: the data and requests that all compared systems share.
 //!
-//! This crate knows no system and prints nothing. It uses nothing else of the workspace, because the programs that
-//! measure other systems use it too (`bench/replicated-peers`).
+//! It depends on no system under test: `bench/peers` and `bench/replicated-peers` use it too.
 
 mod backlog;
+pub mod closed_loop;
 mod draw;
+pub mod exchange;
 mod flights;
+pub mod generator;
 mod heard;
 pub mod interval;
+pub mod items;
+pub mod machine;
 #[cfg(test)]
 mod memory;
 mod names;
 pub mod operation;
 mod pacer;
+pub mod plain;
 pub mod plan;
-#[path = "../../src/random.rs"]
-mod random;
+pub mod random;
 pub mod run;
 mod serve;
 mod starts;
+pub mod steps;
+pub mod tally;
 mod thread;
 pub mod workload;
 

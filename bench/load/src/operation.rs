@@ -8,6 +8,8 @@ use std::fmt;
 use std::future::Future;
 use std::str::FromStr;
 
+pub use evenkeel_availability::{Fault, FaultKind};
+
 /// A kind of operation. The figures of each kind are kept apart. New kinds are added at the end.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -207,34 +209,6 @@ pub enum Sizes {
     Between(u32, u32),
     /// Each of these sizes, as often as its weight says.
     Weighted(Vec<(u32, u32)>),
-}
-
-/// Why an operation did not succeed.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
-#[error("{code}: {message}")]
-pub struct Fault {
-    /// What kind of failure it is.
-    pub kind: FaultKind,
-    /// What failures are counted by: the system's own name for it, without anything that differs from one to the next.
-    pub code: String,
-    /// What happened, in words.
-    pub message: String,
-}
-
-/// Kinds of failures that are counted apart.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum FaultKind {
-    /// The system has refused because more was asked for than it allows.
-    Throttled,
-    /// The system has refused for another reason, or has answered wrongly.
-    Refused,
-    /// The system has refused, and would do so however often it is asked: a right is missing, or an item is too large.
-    /// In files this is [`FaultKind::Refused`], so that earlier versions can read them.
-    #[serde(rename = "refused", skip_deserializing)]
-    Final,
-    /// There was no answer.
-    Unanswered,
 }
 
 /// Which of the threads of a load asks.

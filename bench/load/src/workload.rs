@@ -71,7 +71,7 @@ impl Iterator for Operations {
             return (item < *items).then(|| Operation::Put { item, version: 0, bytes: size(bytes, random) });
         };
         // Operations differ in what they write by chance only, which is enough.
-        let (kind, version) = (draw::weighted(random, &mix.kinds), random.next() as u32);
+        let (kind, version) = (draw::weighted(random, &mix.kinds), random.draw() as u32);
         let there = next_item.load(Ordering::Relaxed);
         Some(match kind {
             Kind::Get | Kind::GetAny => {

@@ -1,20 +1,17 @@
 //! The engines that the bench compares ours with, one step of one of them in each process.
 //!
 //! `evenkeel-bench-peers REQUEST`, a request being JSON as `evenkeel bench engine` writes it, prints the
-//! outcome as one line of JSON. Requests, outcomes and items are those of the bench: its very files are compiled
-//! here, so that all engines store the same bytes and are measured in the same way.
+//! outcome as one line of JSON. Requests, outcomes and items come from `evenkeel_load`,
+//! so that all engines store the same bytes and are measured in the same way.
 
 mod fjall_engine;
 mod lmdb_engine;
-#[path = "../../src/random.rs"]
-mod random;
 mod redb_engine;
 mod rocksdb_engine;
 mod rocksdb_ffi;
-#[path = "../../src/engine/steps.rs"]
-mod steps;
 mod work;
 
+use evenkeel_load::steps::{self, Outcome, Request, Step};
 use std::error::Error;
 use std::fs::File;
 use std::io::Write;
@@ -22,7 +19,6 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
-use steps::{Outcome, Request, Step};
 
 /// Why something failed, in the engine's own words.
 pub type Fault = Box<dyn Error + Send + Sync>;

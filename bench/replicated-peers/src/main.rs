@@ -2,36 +2,23 @@
 //!
 //! `evenkeel-bench-replicated-peers SYSTEM DIRECTORY` starts etcd, redis or postgresql in the directory, puts every
 //! item once, and then measures what `evenkeel bench replicated` asks for on standard input, a line of JSON each,
-//! until that ends. What is said is described in `exchange`. Items, load and counts are those of the bench: its very
-//! files are compiled here, so that all systems are given the same bytes and are measured in the same way.
+//! until that ends. What is said is described in `exchange`. Items, load and counts come from `evenkeel_load`,
+//! so that all systems are given the same bytes and are measured in the same way.
 //!
 //! `evenkeel-bench-replicated-peers load SCHEME HOST:PORT` puts a load on a Redis or etcd that runs already, for
 //! `evenkeel bench run`: the plan is read from standard input, and what has ended goes to standard output
 //! (`evenkeel_load::serve`). With `about` instead of `load` it prints what the system says about itself.
 
 mod etcd_system;
-#[path = "../../src/replicated/exchange.rs"]
-mod exchange;
-#[path = "../../src/target/items.rs"]
-mod items;
-#[path = "../../src/load.rs"]
-#[cfg_attr(not(test), expect(dead_code, reason = "the first put that fails ends all here; others go on"))]
-mod load;
 mod load_etcd;
 mod load_redis;
-#[path = "../../src/machine.rs"]
-#[cfg_attr(not(test), expect(dead_code, reason = "processor time by itself is counted by the bench"))]
-mod machine;
-#[path = "../../src/plain.rs"]
-mod plain;
 mod postgresql_system;
 mod process;
 mod puts;
 mod records;
 mod redis_system;
-#[path = "../../src/tally.rs"]
-mod tally;
 
+use evenkeel_load::{closed_loop as load, exchange, items, plain, tally};
 use exchange::{Load, Ready, System};
 use load::Lasting;
 use load_etcd::Etcd;

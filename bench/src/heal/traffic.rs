@@ -7,7 +7,7 @@
 use crate::error::BenchError;
 use crate::generator::{Ended, Fault, Workload};
 use crate::items::{self, Template, Versions};
-use crate::load::{self, Lasting, Outcome, Slot};
+use crate::load::{self, Lasting};
 use crate::random::Random;
 use crate::tables;
 use evenkeel_client::{Client, ClientConfig, Consistency, Error};
@@ -70,7 +70,7 @@ impl Traffic {
         let traffic = Rc::new(Traffic {
             client,
             tables: rows,
-            template: RefCell::new(Template::encoded_item_of(ITEM_BYTES)),
+            template: RefCell::new(items::encoded_item_of(ITEM_BYTES)),
             versions: Versions::of(items),
             items,
             random: RefCell::new(Random(SEED)),
@@ -84,7 +84,7 @@ impl Traffic {
     /// # Errors
     /// If none succeeds.
     pub async fn saturate(self: &Rc<Traffic>, lasts: Duration) -> Result<f64, BenchError> {
-        let slots = (0..SATURATING).map(|_| Closed(Rc::clone(self))).collect();
+        let slots = vec![Rc::clone(self); SATURATING];
         let measured = load::run(slots, Lasting::Time(lasts)).await;
         match measured.successes {
             0 => Err(BenchError::Phase { phase: PHASE, reason: measured.first_fault.unwrap_or_default() }),
@@ -187,18 +187,6 @@ impl Workload for Traffic {
         match self.versions.current(number).filter(|_| writes) {
             Some(version) => Ended { kind: PUT, result: self.put(number, version).await.map_err(fault) },
             None => Ended { kind: GET, result: self.get(number).await },
-        }
-    }
-}
-
-/// One of the operations in flight, each followed by the next.
-struct Closed(Rc<Traffic>);
-
-impl Slot for Closed {
-    async fn operate(&mut self) -> Outcome {
-        match self.0.operate().await.result {
-            Ok(()) => Outcome::Right,
-            Err(fault) => Outcome::Failed(fault.message),
         }
     }
 }

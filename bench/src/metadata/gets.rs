@@ -7,7 +7,7 @@ use crate::error::BenchError;
 use crate::generator::{Ended, Fault, Workload};
 use crate::http;
 use crate::items::Template;
-use crate::load::{self, Lasting, Outcome, Slot};
+use crate::load::{self, Lasting};
 use crate::plain::{KEY_NAME, NUMBER_MARK};
 use crate::random::Random;
 use crate::tables;
@@ -97,7 +97,7 @@ impl Gets {
     /// # Errors
     /// If one of them fails.
     pub async fn saturate(self: &Rc<Gets>) -> Result<f64, BenchError> {
-        let slots = (0..SATURATING).map(|_| Closed(Rc::clone(self))).collect();
+        let slots = vec![Rc::clone(self); SATURATING];
         let measured = load::run(slots, Lasting::Time(SATURATED_FOR)).await;
         match measured.faults().into_iter().next() {
             Some(reason) => Err(BenchError::Phase { phase: PHASE, reason }),
@@ -122,17 +122,5 @@ impl Workload for Gets {
 
     async fn operate(&self) -> Ended {
         Ended { kind: 0, result: self.get().await }
-    }
-}
-
-/// One of the requests in flight, each followed by the next.
-struct Closed(Rc<Gets>);
-
-impl Slot for Closed {
-    async fn operate(&mut self) -> Outcome {
-        match self.0.get().await {
-            Ok(()) => Outcome::Right,
-            Err(fault) => Outcome::Failed(fault.message),
-        }
     }
 }

@@ -5,7 +5,7 @@
 
 use super::{PHASE, until};
 use crate::error::BenchError;
-use crate::items::{self, Template};
+use crate::items::{self};
 use crate::load;
 use crate::native;
 use crate::replicated::{Leads, send};
@@ -130,7 +130,7 @@ impl Watched {
     /// Stops the node that leads a partition, and waits until another one takes writes.
     async fn of_leader(&self, cluster: &LocalCluster) -> Result<f64, BenchError> {
         let table = self.make(LED_TABLE).await?;
-        let (key, item) = (items::encoded_key(0), Template::encoded_item().fill(0, 0).to_vec());
+        let (key, item) = (items::encoded_key(0), items::encoded_item().fill(0, 0).to_vec());
         let client = self.client.within(TRIED_FOR);
         let is_written = async || client.put_encoded(&table, &key, &item, false).await.is_ok();
         if until(LED_WITHIN, &is_written).await.is_none() {
@@ -184,7 +184,7 @@ impl Writers {
         let start = |writer: usize| {
             let (client, table, numbers) = (client.clone(), Arc::clone(table), Rc::clone(numbers));
             spawn_local(async move {
-                let mut item = Template::encoded_item();
+                let mut item = items::encoded_item();
                 for number in numbers.iter().cycle().skip(writer * KEYS / WRITERS) {
                     let key = items::encoded_key(*number);
                     // Some are refused, because the partition takes all that it may.

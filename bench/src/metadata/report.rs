@@ -142,7 +142,7 @@ impl Report {
                 marks: &marks,
             },
         ];
-        plot::timelines(file, &panels, &[])
+        Ok(plot::timelines(file, &panels, &[])?)
     }
 }
 

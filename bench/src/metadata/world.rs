@@ -64,7 +64,7 @@ impl World {
 
     /// A key anywhere, with the number of its table.
     pub fn key(self, random: &mut Random) -> (u64, [u8; 8]) {
-        (random.below(self.tables), random.next().to_be_bytes())
+        (random.below(self.tables), random.draw().to_be_bytes())
     }
 }
 
@@ -86,7 +86,7 @@ fn partition(table: TableId, at: u64) -> PartitionRow {
     let id = table.0 + 1 + at;
     let seat = |zone: u32| {
         // Another node for each partition, and in each zone another order of them.
-        let turn = Random(id ^ u64::from(zone) << 60).next();
+        let turn = Random(id ^ u64::from(zone) << 60).draw();
         let node = NodeId(1 + zone * NODES_OF_ZONE + (turn % u64::from(NODES_OF_ZONE)) as u32);
         let place = Place { node, shard: ShardId((turn >> 32) as u16 % SHARDS) };
         Seat { member: MemberId(zone + 1), kind: MemberKind::Storage, place }

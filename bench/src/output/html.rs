@@ -1,26 +1,13 @@
-//! Pages with tables and pictures in one file, without scripts and without references to anything outside; and the results
-//! of a load as one.
-//!
-//! Whatever comes from a target is escaped. Should anything slip through, the page itself forbids browsers to run or load
-//! it.
+//! The results of a load as an HTML page. All text that comes from the target is escaped.
 
 use crate::error::BenchError;
 use crate::plot::{self, Scale, Series, Span, Timeline};
 use crate::results::report::{COLUMNS, pace, printable};
 use crate::results::{Figures, Results, Step, Turn};
 use evenkeel_load::Kind;
+use evenkeel_report::html::{document, escape};
+use evenkeel_units::date::date;
 use std::collections::BTreeSet;
-
-const MS_PER_MINUTE: u64 = 60_000;
-const MINUTES_PER_DAY: u64 = 24 * 60;
-const STYLE: &str = "body { font: 15px/1.5 sans-serif; max-width: 1000px; margin: 2em auto; padding: 0 1em; }
-table { border-collapse: collapse; }
-th, td { padding: 0.1em 0.8em 0.1em 0; text-align: right; white-space: pre; }
-th:first-child { text-align: left; font-weight: normal; }
-thead th:first-child { font-weight: bold; }
-.words th, .words td { text-align: left; }
-.words td { white-space: normal; }
-svg { max-width: 100%; height: auto; }";
 
 /// The page.
 ///
@@ -44,18 +31,6 @@ pub(super) fn page(results: &Results) -> Result<String, BenchError> {
         words(settings.chain(about).chain(environment)),
     );
     Ok(document(&target, &body))
-}
-
-/// A page with this title and body, both of which are HTML already.
-pub fn document(title: &str, body: &str) -> String {
-    let policy = "default-src 'none'; style-src 'unsafe-inline'";
-    format!(
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta name=\"viewport\" content=\"width=device-width\">\n\
-         <meta http-equiv=\"Content-Security-Policy\" content=\"{policy}\">\n\
-         <title>{title}</title>\n<style>\n{STYLE}\n</style>\n</head>\n<body>\n\
-         <h1>{title}</h1>\n{body}</body>\n</html>\n"
-    )
 }
 
 fn step(step: &Step) -> String {
@@ -114,7 +89,7 @@ pub(super) fn picture(results: &Results) -> Result<String, BenchError> {
             series.push(Series { name, points: curves.intended.clone() });
         }
     }
-    plot::distribution("latencies by percentile", "us", &series)
+    Ok(plot::distribution("latencies by percentile", "us", &series)?)
 }
 
 /// Rates and percentiles below each other, a line for each kind of operation.
@@ -141,7 +116,7 @@ fn over_time(results: &Results) -> Result<String, BenchError> {
         .iter()
         .map(|(title, unit, scale, series)| Timeline { title, unit, scale: *scale, series, marks: &[] })
         .collect();
-    plot::timelines_svg(&panels, &spans(results))
+    Ok(plot::timelines_svg(&panels, &spans(results))?)
 }
 
 /// When it warmed up, and the steps if there are several.
@@ -161,37 +136,6 @@ fn spans(results: &Results) -> Vec<Span> {
         }
     }
     spans
-}
-
-/// A moment in UTC (Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms").
-pub fn date(unix_ms: u64) -> String {
-    let minutes = unix_ms / MS_PER_MINUTE;
-    // Years begin in March, and eras have 400 years. The first one begins so many days before the Unix epoch.
-    let days = minutes / MINUTES_PER_DAY + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (month, next) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    let (year, minute) = (era * 400 + year + next, minutes % MINUTES_PER_DAY);
-    format!("{year}-{month:02}-{day:02} {:02}:{:02} UTC", minute / 60, minute % 60)
-}
-
-/// Text as it stands in a page.
-pub fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            '\'' => escaped.push_str("&#39;"),
-            other => escaped.push(other),
-        }
-    }
-    escaped
 }
 
 #[cfg(test)]
@@ -288,18 +232,5 @@ mod tests {
             assert!(!page.contains(part), "{part} is in {page}");
         }
         assert!(page.contains("&lt;script&gt;alert(1)") && page.contains("&gt;&amp;</h1>"), "{page}");
-    }
-
-    #[test]
-    fn moments_are_told_as_dates() {
-        for (unix_ms, told) in [
-            (0, "1970-01-01 00:00 UTC"),
-            (951_782_340_000, "2000-02-28 23:59 UTC"),
-            (951_782_400_000, "2000-02-29 00:00 UTC"),
-            (4_107_542_399_000, "2100-02-28 23:59 UTC"),
-            (4_107_542_400_000, "2100-03-01 00:00 UTC"),
-        ] {
-            assert_eq!(date(unix_ms), told);
-        }
     }
 }

@@ -83,7 +83,7 @@ mod tests {
     }
 
     fn measured() -> String {
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         tally.attempt();
         tally.success(Instant::now());
         serde_json::to_string(&tally.measure(Duration::from_secs(1), None)).unwrap()

@@ -3,10 +3,10 @@
 use super::plan::LoadArguments;
 use super::{Subject, words};
 use crate::error::BenchError;
-use crate::span;
 use crate::target::{TargetArguments, stop_on_signal};
 use clap::Args;
 use evenkeel_load::{Interval, Pace, Plan};
+use evenkeel_units::duration;
 use std::fmt;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub struct KneeArguments {
     #[arg(long, value_name = "PERCENT", default_value_t = 99.0, value_parser = percentile)]
     percentile: f64,
     /// Latency limit for each operation type, measured from the scheduled start.
-    #[arg(long, value_name = "TIME", default_value = "5ms", value_parser = span::parse)]
+    #[arg(long, value_name = "TIME", default_value = "5ms", value_parser = duration::parse)]
     limit: Duration,
     #[command(flatten)]
     target: TargetArguments,

@@ -1,11 +1,11 @@
 //! The arguments of a load, and the plan that follows from them.
 
 use crate::error::BenchError;
-use crate::span;
 use crate::target::items::ITEM_BYTES_MIN;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, value_parser};
 use evenkeel_load::{Arrivals, Dataset, Keys, Kind, Pace, Plan, Sizes, Stretch, Workload};
+use evenkeel_units::duration;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
@@ -37,11 +37,11 @@ pub struct LoadArguments {
     #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = value_parser!(u32).range(1..=1024))]
     threads: u32,
     /// Timeout per operation.
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = span::parse)]
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration::parse)]
     timeout: Duration,
     /// Measurement duration, divided among steps and among the rounds of `bench ab`; `bench knee` uses it for each
     /// rate.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span::parse)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration::parse)]
     duration: Duration,
     /// Warm-up duration; 0 disables it.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = span_or_none)]
@@ -115,12 +115,7 @@ fn arrivals(name: String) -> Arrivals {
 }
 
 fn span_or_none(text: &str) -> Result<Duration, String> {
-    if ["0", "0s"].contains(&text) { Ok(Duration::ZERO) } else { span::parse(text) }
-}
-
-/// As [`span_or_none`] reads it.
-fn span_text(span: Duration) -> String {
-    if span.is_zero() { "0".to_owned() } else { format!("{span:?}").replace('µ', "u") }
+    if ["0", "0s"].contains(&text) { Ok(Duration::ZERO) } else { duration::parse(text) }
 }
 
 impl LoadArguments {
@@ -190,9 +185,9 @@ impl LoadArguments {
             ("arrivals", arrivals.to_owned()),
             ("concurrency", plan.in_flight_max.to_string()),
             ("threads", self.threads.to_string()),
-            ("timeout", span_text(self.timeout)),
-            ("duration", span_text(self.duration)),
-            ("warm-up", span_text(self.warm_up)),
+            ("timeout", duration::argument(self.timeout)),
+            ("duration", duration::argument(self.duration)),
+            ("warm-up", duration::argument(self.warm_up)),
             ("seed", self.seed.to_string()),
             ("table", self.table.clone()),
             ("items", self.items.to_string()),

@@ -1,11 +1,11 @@
 //! DynamoDB's API over HTTP/1.1: a router, or any other implementation.
 
-use super::endpoint::{Connections, Endpoint};
 use super::items::{self, Template, Templates};
 use super::{AccessArguments, Address, TABLE_MADE_WITHIN, part_of};
 use crate::error::BenchError;
+use evenkeel_http::{Connections, Endpoint};
 use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Share, Target};
-use hyper::header::SERVER;
+use http::header::SERVER;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -26,9 +26,11 @@ impl Http {
     /// The endpoint at an address.
     ///
     /// # Errors
-    /// As [`Endpoint::new`].
+    /// If the host, the CA file or the access key is invalid.
     pub fn new(address: &Address, access: &AccessArguments) -> Result<Http, BenchError> {
-        Ok(Http { endpoint: Endpoint::new(address, access)?, connections: access.connections })
+        let endpoint = Endpoint::with_key(address, None, access.ca.as_deref())?;
+        let endpoint = if access.unsigned { endpoint } else { endpoint.signed_from_environment()? };
+        Ok(Http { endpoint, connections: access.connections })
     }
 
     /// Connections for this many requests at a time.

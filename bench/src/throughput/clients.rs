@@ -7,7 +7,7 @@ use super::keys::Keys;
 use crate::error::BenchError;
 use crate::http;
 use crate::items::Template;
-use crate::load;
+use crate::load::{self, Lasting, Outcome, Slot};
 use crate::pace::Success;
 use crate::plain::{KEY_NAME, NUMBER_MARK};
 use crate::random::Random;
@@ -21,7 +21,6 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::task::LocalSet;
 use tokio::time::{sleep, sleep_until, timeout};
 
 const PHASE: &str = "clients";
@@ -101,7 +100,7 @@ impl Clients {
         let (is_over, done) = Default::default();
         let words = Arc::new(Words { is_over, router: AtomicUsize::new(ALL), done });
         let heard = Arc::clone(&words);
-        let run = move || runtime.block_on(LocalSet::new().run_until(work(order, heard, began)));
+        let run = move || runtime.block_on(work(order, heard, began));
         let thread = thread::Builder::new().name("bench-clients".to_owned()).spawn(run);
         Ok(Clients { told: Told(words), thread: thread.map_err(BenchError::in_phase(PHASE))? })
     }
@@ -126,23 +125,21 @@ impl Clients {
 
 async fn work(order: Order, words: Arc<Words>, began: Instant) -> Answers {
     let (order, answers) = (Rc::new(order), Rc::new(RefCell::new(Answers::default())));
-    let client = |number| {
-        let client = Client {
-            number,
-            connections: order.routers.iter().map(|_| None).collect(),
-            request: order.request(),
-            answer: Vec::new(),
-            random: Random(SEED + u64::from(number)),
-            order: Rc::clone(&order),
-            words: Arc::clone(&words),
-            answers: Rc::clone(&answers),
-        };
-        tokio::task::spawn_local(client.work(began))
+    let start = Instant::now();
+    let client = |number| Client {
+        began,
+        // Staggered, so that requests arrive evenly.
+        due: start + order.interval().unwrap_or_default() * number / order.clients,
+        number,
+        connections: order.routers.iter().map(|_| None).collect(),
+        request: order.request(),
+        answer: Vec::new(),
+        random: Random(SEED + u64::from(number)),
+        order: Rc::clone(&order),
+        words: Arc::clone(&words),
+        answers: Rc::clone(&answers),
     };
-    let clients: Vec<_> = (0..order.clients).map(client).collect();
-    for client in clients {
-        client.await.expect(NO_PANIC);
-    }
+    load::run((0..order.clients).map(client).collect(), Lasting::UntilFinished).await;
     answers.take()
 }
 
@@ -171,6 +168,9 @@ impl Order {
 
 struct Client {
     number: u32,
+    began: Instant,
+    /// When the next request is due, if there is a rate.
+    due: Instant,
     /// One to each router, once it has been asked.
     connections: Vec<Option<TcpStream>>,
     request: Template,
@@ -181,33 +181,29 @@ struct Client {
     answers: Rc<RefCell<Answers>>,
 }
 
-impl Client {
-    async fn work(mut self, began: Instant) {
+impl Slot for Client {
+    async fn operate(&mut self) -> Outcome {
         let interval = self.order.interval();
-        // They begin one after the other, so that requests come evenly.
-        let mut due = Instant::now() + interval.unwrap_or_default() * self.number / self.order.clients;
-        loop {
-            let since = match interval {
-                Some(interval) => {
-                    let since = when_due(due).await;
-                    due += interval;
-                    since
-                }
-                None => Instant::now(),
-            };
-            if self.ask().await {
-                let (at, took) = (began.elapsed(), since.elapsed());
-                self.answers.borrow_mut().add(Success { at, took });
-                self.words.done.fetch_add(1, Ordering::Relaxed);
-            } else if interval.is_none() {
-                sleep(REFUSED_PAUSE).await;
-            }
-            if self.words.is_over.load(Ordering::Relaxed) {
-                return;
-            }
+        let since = if interval.is_some() { when_due(self.due).await } else { Instant::now() };
+        self.due += interval.unwrap_or_default();
+        if self.ask().await {
+            self.answers.borrow_mut().add(Success { at: self.began.elapsed(), took: since.elapsed() });
+            self.words.done.fetch_add(1, Ordering::Relaxed);
+            return Outcome::Right;
         }
+        if interval.is_none() {
+            sleep(REFUSED_PAUSE).await;
+        }
+        // The reason is in `answers`.
+        Outcome::Failed(String::new())
     }
 
+    fn is_finished(&self) -> bool {
+        self.words.is_over.load(Ordering::Relaxed)
+    }
+}
+
+impl Client {
     /// Sends a request; returns whether it was carried out.
     async fn ask(&mut self) -> bool {
         let router = match self.words.router.load(Ordering::Relaxed) {

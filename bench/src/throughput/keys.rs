@@ -40,7 +40,7 @@ impl Keys {
     /// The number of the next item.
     pub fn draw(&self, random: &mut Random) -> u32 {
         // A float holds 53 bits.
-        let at = (random.next() >> 11) as f64 / (1u64 << 53) as f64;
+        let at = (random.draw() >> 11) as f64 / (1u64 << 53) as f64;
         // The last part is 1, and this is less.
         self.numbers[self.parts.partition_point(|part| *part <= at)]
     }

@@ -3,12 +3,12 @@
 //! A key of the history is an item with one number. Nothing is asked again here, because what becomes of retries is
 //! part of what is verified.
 
-use crate::target::endpoint::{Answer, Connections};
 use crate::target::http::Http;
 use crate::target::items::{PARTITION, SORT};
 use crate::target::native::{Native, fault};
 use evenkeel_client::{Client, Error, Items, StoredItem, Written, attribute};
 use evenkeel_history::{Consistency, Image, Outcome, Request};
+use evenkeel_http::{Answer, Connections};
 use evenkeel_load::{Dataset, Fault, FaultKind, Sizes, Target};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

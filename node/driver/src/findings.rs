@@ -10,6 +10,7 @@ use crate::{
     },
     system::Limits,
 };
+use evenkeel_units::size::integer_size;
 use std::{fmt, io, path::Path, time::Duration};
 
 const NO_NODE: &str = "No storage node can run here";
@@ -104,7 +105,7 @@ pub fn io_uring(refused: Option<&io::Error>, guards: Guards, limits: Limits) -> 
     let switch_on = || sysctl("kernel.io_uring_disabled to 0");
     match (error.raw_os_error(), guards) {
         (Some(libc::ENOMEM), _) => {
-            let limit = most(limits.memlock_bytes, size);
+            let limit = most(limits.memlock_bytes, integer_size);
             let remedy = format!("Raise the limit ({RAISE_MEMLOCK}), or run fewer cores");
             found(&format!("; locked memory: {limit}")).fatal(NO_CORE, remedy)
         }
@@ -134,9 +135,10 @@ pub fn io_uring(refused: Option<&io::Error>, guards: Guards, limits: Limits) -> 
 
 /// The limit for locked memory. `is_exempt` says whether the kernel lets this process lock more for its rings.
 pub fn locked_memory(limit_bytes: u64, is_exempt: bool, cores: usize) -> Finding {
-    let found = Finding::good("locked memory", most(limit_bytes, size));
+    let found = Finding::good("locked memory", most(limit_bytes, integer_size));
     let wanted = PINNED_BYTES as u64 * cores as u64;
-    let remedy = || format!("Raise the limit to {}: {RAISE_MEMLOCK}", size(wanted.max(MEMLOCK_BYTES_USUAL)));
+    let remedy =
+        || format!("Raise the limit to {}: {RAISE_MEMLOCK}", integer_size(wanted.max(MEMLOCK_BYTES_USUAL)));
     if limit_bytes < MEMLOCK_BYTES_MIN {
         found.fatal(NO_NODE, remedy())
     } else if limit_bytes < wanted && !is_exempt {
@@ -164,7 +166,7 @@ pub fn open_files(limit: u64, least: u64, wanted: u64) -> Finding {
 
 /// The buffers that a core's socket is given.
 pub fn socket_buffers(receive_bytes: usize, send_bytes: usize) -> Finding {
-    let (receive, send) = (size(receive_bytes as u64), size(send_bytes as u64));
+    let (receive, send) = (integer_size(receive_bytes as u64), integer_size(send_bytes as u64));
     let found = Finding::good("socket buffers", format!("{receive} to receive, {send} to send"));
     if receive_bytes.min(send_bytes) >= SOCKET_BUFFER_BYTES {
         return found;
@@ -201,7 +203,7 @@ pub fn processors(allowed: usize, granted: usize, shards: usize) -> Finding {
 
 /// The memory that a process may use, and how much of it the named settings give away.
 pub fn memory(allowed_bytes: u64, given_bytes: u64, settings: &str) -> Finding {
-    let (allowed, given) = (size(allowed_bytes), size(given_bytes));
+    let (allowed, given) = (integer_size(allowed_bytes), integer_size(given_bytes));
     let found = Finding::good("memory", format!("{allowed}, of which {settings} may use {given}"));
     if given_bytes <= allowed_bytes {
         return found;
@@ -311,17 +313,6 @@ fn most(limit: u64, shown: impl Fn(u64) -> String) -> String {
 
 fn spent(time: Duration) -> String {
     format!("{:.2} ms", time.as_secs_f64() * 1e3)
-}
-
-/// A number of bytes in the largest unit that hides little of it.
-fn size(bytes: u64) -> String {
-    for (shift, unit) in [(30, "GiB"), (20, "MiB")] {
-        let count = bytes >> shift;
-        if count >= 10 || count > 0 && bytes == count << shift {
-            return format!("{count} {unit}");
-        }
-    }
-    format!("{} KiB", bytes >> 10)
 }
 
 #[cfg(test)]

@@ -5,12 +5,14 @@
 //! socket, no clock and no client.
 
 mod event;
+mod fault;
 mod history;
 mod row;
 mod tally;
 mod window;
 
 pub use event::{EventKind, EventRow};
+pub use fault::{Fault, FaultKind};
 pub use history::{Costly, History, Line, Subject, Summary};
 pub use row::{Teller, TellerKind, WindowRow};
 pub use tally::{BUCKETS, BUCKETS_US, READS, Tally, WRITES, bucket};

@@ -8,16 +8,14 @@
 //! to the library, which gets the bytes as they came. The library's own parser finds out what is plain, and nothing
 //! unusual is. So what a doubtful request means is decided in one place.
 
-mod parser;
-
 use crate::connection::{Answerer, Content};
 use crate::stream::Patient;
 use bytes::{Bytes, BytesMut};
+use evenkeel_http_parser::{NotPlain, REQUEST_BYTES_MAX, first_request};
 use http_body_util::Full;
 use hyper::header::HeaderMap;
 use hyper::http::response::Parts;
 use hyper::{Request, Response};
-use parser::{NotPlain, REQUEST_BYTES_MAX, first_request};
 use std::future::{Future, poll_fn};
 use std::io::{self, Write as _};
 use std::pin::{Pin, pin};
@@ -177,9 +175,9 @@ async fn write(stream: &mut Patient, parts: &Parts, body: &Bytes, is_last: bool)
 
 #[cfg(test)]
 mod tests {
-    use super::parser::HEADERS_MAX;
     use super::*;
     use crate::counts::Counts;
+    use evenkeel_http_parser::HEADERS_MAX;
     use hyper::Method;
     use std::convert::Infallible;
     use tokio::net::{TcpListener, TcpStream};

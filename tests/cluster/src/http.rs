@@ -4,17 +4,15 @@
 
 use bytes::Bytes;
 use evenkeel_authentication::{AccessKey, sign};
-use http_body_util::{BodyExt, Full};
-use hyper::client::conn::{http1, http2};
+use evenkeel_http::Connection;
+use http_body_util::Full;
 use hyper::header::HeaderValue;
-use hyper::{HeaderMap, Request, Response, StatusCode, body::Incoming};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::{HeaderMap, Request, StatusCode};
 use serde_json::{Value, json};
 use std::error::Error;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use tokio::net::TcpStream;
 
-pub use evenkeel_gameday::over_http::is_throttled;
+pub use evenkeel_http::is_throttled;
 
 /// Longest time that any request may take; a test that waits longer has found a hang.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
@@ -23,12 +21,7 @@ const TABLE_ACTIVE_WITHIN: Duration = Duration::from_secs(30);
 /// One connection.
 pub struct Http {
     authority: String,
-    sender: Sender,
-}
-
-enum Sender {
-    One(http1::SendRequest<Full<Bytes>>),
-    Two(http2::SendRequest<Full<Bytes>>),
+    connection: Connection,
 }
 
 /// An answer, as it was sent.
@@ -60,11 +53,7 @@ impl Http {
     /// # Errors
     /// What the system says.
     pub async fn connect(authority: &str) -> Result<Http, NoAnswer> {
-        let stream = TcpStream::connect(authority).await?;
-        stream.set_nodelay(true)?;
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        Ok(Http { authority: authority.to_owned(), sender: Sender::One(sender) })
+        Ok(Http { authority: authority.to_owned(), connection: Connection::open(authority, None).await? })
     }
 
     /// Connects with HTTP/2 at once, without negotiation.
@@ -72,11 +61,7 @@ impl Http {
     /// # Errors
     /// What the system says.
     pub async fn connect_http2(authority: &str) -> Result<Http, NoAnswer> {
-        let stream = TcpStream::connect(authority).await?;
-        stream.set_nodelay(true)?;
-        let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        Ok(Http { authority: authority.to_owned(), sender: Sender::Two(sender) })
+        Ok(Http { authority: authority.to_owned(), connection: Connection::open_http2(authority).await? })
     }
 
     /// Sends one operation and reads the answer, whatever it says.
@@ -105,22 +90,9 @@ impl Http {
     /// # Errors
     /// Why there is no whole answer.
     pub async fn request(&mut self, request: Request<Full<Bytes>>) -> Result<Answer, NoAnswer> {
-        let answer = async {
-            let response: Response<Incoming> = match &mut self.sender {
-                Sender::One(sender) => {
-                    sender.ready().await?;
-                    sender.send_request(request).await?
-                }
-                Sender::Two(sender) => {
-                    sender.ready().await?;
-                    sender.send_request(request).await?
-                }
-            };
-            let (parts, body) = response.into_parts();
-            let body = body.collect().await?.to_bytes();
-            Ok(Answer { status: parts.status, headers: parts.headers, body })
-        };
-        tokio::time::timeout(ANSWER_WITHIN, answer).await?
+        let response = tokio::time::timeout(ANSWER_WITHIN, self.connection.send(request, usize::MAX));
+        let (parts, body) = response.await??.into_parts();
+        Ok(Answer { status: parts.status, headers: parts.headers, body })
     }
 
     /// Sends an operation that must succeed, and yields the answer's JSON.

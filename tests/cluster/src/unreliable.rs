@@ -9,11 +9,11 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper::{Request, Response, client, server};
+use hyper::{Request, Response, server};
 use hyper_util::rt::TokioIo;
 use std::sync::{Arc, Mutex};
 use std::thread;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 
 /// What becomes of calls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -108,15 +108,11 @@ impl State {
         }
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
-        let stream = TcpStream::connect(&self.store).await?;
-        let (mut sender, connection) = client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        let answer = sender.send_request(Request::from_parts(head, Full::new(body))).await?;
-        let (head, body) = answer.into_parts();
-        let body = body.collect().await?.to_bytes();
+        let mut store = evenkeel_http::Connection::open(&self.store, None).await?;
+        let response = store.send(Request::from_parts(head, Full::new(body)), usize::MAX).await?;
         if fate == Fate::Unheard {
             return Err("its answer is lost".into());
         }
-        Ok(Response::from_parts(head, Full::new(body)))
+        Ok(response.map(Full::new))
     }
 }

@@ -3,10 +3,8 @@
 
 #![no_main]
 
-#[path = "../../../router/server/src/plain/parser.rs"]
-mod parser;
-
 use bytes::Bytes;
+use evenkeel_http_parser as parser;
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
 use hyper::rt::{Read, ReadBufCursor, Write};

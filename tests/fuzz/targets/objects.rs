@@ -3,8 +3,10 @@
 #![no_main]
 
 use bytes::Bytes;
-use evenkeel_archive::form::{Base, HEADER_BYTES, Log, add_item, add_record, open, open_part, take_item};
-use evenkeel_archive::names::{BaseName, Folder, GapName, LogName, PartName, parent_in, table_in};
+use evenkeel_archive_format::form::{
+    Base, HEADER_BYTES, Log, add_item, add_record, open, open_part, take_item,
+};
+use evenkeel_archive_format::names::{BaseName, Folder, GapName, LogName, PartName, parent_in, table_in};
 use evenkeel_model::{ClusterId, PartitionId, Slot, TableId, Timestamp};
 use evenkeel_storage::PayloadView;
 use libfuzzer_sys::fuzz_target;

@@ -3,8 +3,7 @@
 
 use crate::probe::{Question, is_partial};
 use crate::routers::Router;
-use evenkeel_bench::target::endpoint::{Answer, attempt_headers};
-use evenkeel_load::{Fault, FaultKind};
+use evenkeel_http::{Answer, Fault, FaultKind, attempt_headers};
 use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 use serde_json::Value;

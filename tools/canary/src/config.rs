@@ -2,8 +2,8 @@
 //! router's file wherever they mean the same.
 
 use crate::keys::KEYS;
-use evenkeel_bench::target::{Address, Protocol};
 use evenkeel_client::ClientFile;
+use evenkeel_http::{Address, Protocol};
 use evenkeel_model::ClusterId;
 use evenkeel_process::config::{cluster_id, fault, is_host};
 use evenkeel_process::{AdminSection, Changes, ConfigError, LogFormat, Overrides, TlsSection};

@@ -3,7 +3,7 @@
 use crate::canary::Canary;
 use evenkeel_availability::CANARY_TABLE;
 use evenkeel_client::{Client, ClientConfig, CreateTable, KeyType};
-use evenkeel_local::users::known_or_new_key;
+use evenkeel_http::users::known_or_new_key;
 use evenkeel_model::catalogue::Rights;
 use std::error::Error;
 use std::time::Duration;

@@ -1,10 +1,7 @@
 //! The routers behind the names that applications use, and connections to them.
 
 use evenkeel_authentication::AccessKey;
-use evenkeel_bench::BenchError;
-use evenkeel_bench::target::Address;
-use evenkeel_bench::target::endpoint::{Answer, Connections, Endpoint};
-use evenkeel_load::Fault;
+use evenkeel_http::{Address, Answer, Connections, Endpoint, EndpointError, Fault};
 use http::HeaderMap;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -31,13 +28,13 @@ impl Names {
     ///
     /// # Errors
     /// If the file cannot be used.
-    pub fn new(addresses: Vec<Address>, authorities: PathBuf) -> Result<Names, BenchError> {
+    pub fn new(addresses: Vec<Address>, authorities: PathBuf) -> Result<Names, EndpointError> {
         let mut names = Names { addresses, authorities, endpoints: Vec::new() };
         names.sign(None)?;
         Ok(names)
     }
 
-    fn sign(&mut self, key: Option<&AccessKey>) -> Result<(), BenchError> {
+    fn sign(&mut self, key: Option<&AccessKey>) -> Result<(), EndpointError> {
         let endpoint = |address: &Address| {
             Endpoint::with_key(address, key.map(|key| (key.clone(), REGION)), Some(&self.authorities))
         };
@@ -104,7 +101,7 @@ impl Routers {
     ///
     /// # Errors
     /// If the file with authorities cannot be used any more.
-    pub fn sign(&self, key: &AccessKey) -> Result<(), BenchError> {
+    pub fn sign(&self, key: &AccessKey) -> Result<(), EndpointError> {
         let mut names = self.names.borrow_mut();
         names.sign(Some(key))?;
         for router in self.known.borrow_mut().iter_mut() {
@@ -156,7 +153,7 @@ impl Routers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_bench::target::Protocol;
+    use evenkeel_http::Protocol;
 
     #[test]
     fn routers_come_and_go_with_the_addresses_of_their_names() {

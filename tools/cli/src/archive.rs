@@ -6,7 +6,6 @@ mod backups;
 mod catalogue;
 mod init;
 mod list;
-mod moment;
 mod place;
 mod verify;
 
@@ -17,6 +16,7 @@ use evenkeel_archive::{Group, RebuildError};
 use evenkeel_host::ObjectError;
 use evenkeel_model::catalogue::RowError;
 use evenkeel_objects::StoreError;
+pub use evenkeel_units::date as moment;
 use std::path::PathBuf;
 
 pub use backups::{StoredBackup, list_all};

@@ -5,9 +5,8 @@ use clap::Args;
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
 use evenkeel_driver::Needs;
 use evenkeel_node::NodeError;
-use evenkeel_process::{Changes, ConfigError, Overrides, Pulse, Remark, Status};
+use evenkeel_process::{ConfigError, Overrides, Status};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -68,21 +67,7 @@ impl Server for CanaryHandle {
         std::future::pending().await
     }
 
-    fn health(&self) -> Result<(), String> {
-        self.health()
-    }
-
-    fn pulse(&self) -> Arc<Pulse> {
-        self.pulse()
-    }
-
-    fn certificate_remark(&self) -> Remark {
-        self.certificate_remark()
-    }
-
-    fn reload(&mut self, new: &CanaryConfig) -> Result<Changes, ConfigError> {
-        self.reload(new)
-    }
+    serving::delegate_to_handle!();
 
     fn stop(self) -> Result<(), NodeError> {
         self.stop();

@@ -3,9 +3,9 @@
 //! Every step checks what it got; the first that is wrong ends the demonstration with its reason.
 
 use crate::dev::DevArguments;
-use crate::dynamodb_http::{DynamoDb, HttpError};
 use crate::output::announce;
 use evenkeel_client::{Client, ClientConfig, ClientFileError};
+use evenkeel_http::{Connections, Endpoint, Fault};
 use evenkeel_local::{LocalCluster, LocalError};
 use evenkeel_model::{AttributeValue, Attributes, Number};
 use evenkeel_process::MetricsRenderer;
@@ -31,7 +31,7 @@ pub enum DemoError {
     Cluster(#[from] LocalError),
     /// The HTTP API did not answer as it should.
     #[error(transparent)]
-    Http(#[from] HttpError),
+    Http(#[from] Fault),
     /// The native client is not configured.
     #[error(transparent)]
     ClientConfig(#[from] ClientFileError),
@@ -109,16 +109,16 @@ async fn native_client(file: &Path) -> Result<Client, DemoError> {
 }
 
 async fn write_and_read(cluster: &LocalCluster, steps: &mut Steps) -> Result<(), DemoError> {
-    let mut http = DynamoDb::connect(cluster.endpoint()).await?;
-    http.call("CreateTable", &create_table()).await?;
-    wait_until_active(&mut http).await?;
+    let http = Connections::open(Endpoint::plain(cluster.endpoint()), 1).await?;
+    http.manage("CreateTable", &create_table()).await?;
+    wait_until_active(&http).await?;
     steps.done(format_args!("HTTP: table {TABLE} created, and ACTIVE"));
 
     for leg in 0..ITEMS {
-        http.call("PutItem", &json!({"TableName": TABLE, "Item": http_item(leg)})).await?;
+        http.manage("PutItem", &json!({"TableName": TABLE, "Item": http_item(leg)})).await?;
     }
     steps.done(format_args!("HTTP: {ITEMS} items put one after another, each durable when acknowledged"));
-    read_over_http(&mut http, ITEMS, steps).await?;
+    read_over_http(&http, ITEMS, steps).await?;
 
     let client = native_client(&cluster.client_file()).await?;
     steps.done("native client connected over QUIC");
@@ -132,8 +132,8 @@ async fn write_and_read(cluster: &LocalCluster, steps: &mut Steps) -> Result<(),
 }
 
 async fn read_again(cluster: &LocalCluster, steps: &mut Steps) -> Result<(), DemoError> {
-    let mut http = DynamoDb::connect(cluster.endpoint()).await?;
-    read_over_http(&mut http, 2 * ITEMS, steps).await?;
+    let http = Connections::open(Endpoint::plain(cluster.endpoint()), 1).await?;
+    read_over_http(&http, 2 * ITEMS, steps).await?;
     let client = native_client(&cluster.client_file()).await?;
     read_natively(&client, 2 * ITEMS, steps).await?;
     client.close().await;
@@ -155,10 +155,10 @@ fn create_table() -> Value {
     })
 }
 
-async fn wait_until_active(http: &mut DynamoDb) -> Result<(), DemoError> {
+async fn wait_until_active(http: &Connections) -> Result<(), DemoError> {
     let deadline = Instant::now() + ACTIVE_WITHIN;
     loop {
-        let described = http.call("DescribeTable", &json!({"TableName": TABLE})).await?;
+        let described = http.manage("DescribeTable", &json!({"TableName": TABLE})).await?;
         let status = &described["Table"]["TableStatus"];
         if status == "ACTIVE" || Instant::now() > deadline {
             return check("DescribeTable", &json!("ACTIVE"), status);
@@ -186,10 +186,11 @@ fn native_item(leg: u64) -> Attributes {
     own.chain([("cargo".to_owned(), AttributeValue::S(cargo(leg)))]).collect()
 }
 
-async fn read_over_http(http: &mut DynamoDb, legs: u64, steps: &mut Steps) -> Result<(), DemoError> {
+async fn read_over_http(http: &Connections, legs: u64, steps: &mut Steps) -> Result<(), DemoError> {
     let leg = legs / 2;
     let key = json!({"ship": {"S": SHIP}, "leg": {"N": leg.to_string()}});
-    let got = http.call("GetItem", &json!({"TableName": TABLE, "Key": key, "ConsistentRead": true})).await?;
+    let got =
+        http.manage("GetItem", &json!({"TableName": TABLE, "Key": key, "ConsistentRead": true})).await?;
     check("GetItem", &http_item(leg), &got["Item"])?;
     steps.done(format_args!("HTTP: item {leg} read back"));
     let query = json!({
@@ -198,7 +199,7 @@ async fn read_over_http(http: &mut DynamoDb, legs: u64, steps: &mut Steps) -> Re
         "ExpressionAttributeValues": {":ship": {"S": SHIP}, ":first": {"N": "10"}},
         "ScanIndexForward": false,
     });
-    let got = http.call("Query", &query).await?;
+    let got = http.manage("Query", &query).await?;
     let expected: Vec<Value> = (10..legs).rev().map(http_item).collect();
     check("Query", &Value::Array(expected), &got["Items"])?;
     steps

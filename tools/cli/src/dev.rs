@@ -12,7 +12,7 @@ use beside::{Beside, BesideArguments, BesideError};
 use clap::Args;
 use evenkeel_authentication::{AccessKey, KeyFileError, SealError, SealingKey};
 use evenkeel_client::{Client, ClientConfig};
-use evenkeel_local::users::{UserKeyError, known_or_new_key};
+use evenkeel_http::users::{UserKeyError, known_or_new_key};
 use evenkeel_local::{LocalCluster, LocalConfig, LocalError, memory_mib_default};
 use evenkeel_process::MetricsRenderer;
 use evenkeel_router::config::AuthenticationMode;

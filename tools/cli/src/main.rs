@@ -18,7 +18,6 @@ mod data;
 mod demo;
 mod dev;
 mod doctor;
-mod dynamodb_http;
 mod exit;
 mod gameday;
 mod import;

@@ -6,9 +6,8 @@ use crate::nodes::{self, NodesCommand};
 use crate::serving::{self, Cluster, Outline, Server, ServingError};
 use clap::Args;
 use evenkeel_node::{NodeConfig, NodeError, NodeHandle};
-use evenkeel_process::{Changes, ConfigError, Overrides, Pulse, Remark, Status};
+use evenkeel_process::{ConfigError, Overrides, Status};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 /// Arguments of `evenkeel node`.
@@ -82,21 +81,7 @@ impl Server for NodeHandle {
         self.ended().await;
     }
 
-    fn health(&self) -> Result<(), String> {
-        self.health()
-    }
-
-    fn pulse(&self) -> Arc<Pulse> {
-        self.pulse()
-    }
-
-    fn certificate_remark(&self) -> Remark {
-        self.certificate_remark()
-    }
-
-    fn reload(&mut self, new: &NodeConfig) -> Result<Changes, ConfigError> {
-        self.reload(new)
-    }
+    serving::delegate_to_handle!();
 
     fn stop(self) -> Result<(), NodeError> {
         self.stop()

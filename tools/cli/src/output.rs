@@ -4,6 +4,7 @@
 //! work goes on.
 
 use clap::ValueEnum;
+pub use evenkeel_units::{duration::span, size::size};
 use serde_json::Value;
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -94,28 +95,6 @@ pub fn lines(head: &[&str], rows: &[&[String]]) -> String {
     };
     let below = rows.iter().map(|row| line(&row.iter().map(String::as_str).collect::<Vec<_>>()));
     [line(head)].into_iter().chain(below).collect()
-}
-
-/// A time span in its largest unit.
-pub fn span(milliseconds: u64) -> String {
-    match milliseconds / 1000 {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds / 60),
-        seconds @ 7200..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} d", seconds / 86_400),
-    }
-}
-
-/// A number of bytes in a unit that keeps it short.
-pub fn size(bytes: u64) -> String {
-    let mut size = bytes as f64 / 1_048_576.0;
-    for unit in ["MiB", "GiB", "TiB"] {
-        if size < 1024.0 {
-            return format!("{size:.1} {unit}");
-        }
-        size /= 1024.0;
-    }
-    format!("{size:.1} PiB")
 }
 
 #[cfg(test)]

@@ -52,6 +52,28 @@ pub trait Server: Sized + Send + 'static {
     fn stop(self) -> Result<(), NodeError>;
 }
 
+/// Implements the methods of [`Server`] that a handle has under the same names.
+macro_rules! delegate_to_handle {
+    () => {
+        fn health(&self) -> Result<(), String> {
+            self.health()
+        }
+
+        fn pulse(&self) -> std::sync::Arc<evenkeel_process::Pulse> {
+            self.pulse()
+        }
+
+        fn certificate_remark(&self) -> evenkeel_process::Remark {
+            self.certificate_remark()
+        }
+
+        fn reload(&mut self, new: &Self::Config) -> Result<evenkeel_process::Changes, ConfigError> {
+            self.reload(new)
+        }
+    };
+}
+pub(crate) use delegate_to_handle;
+
 /// What a process has to know of its server before the start.
 pub struct Outline {
     /// How the log is written.

@@ -11,7 +11,7 @@ use evenkeel_authentication::{AccessKey, KeyFileError, SealingKey, Session, hash
 use evenkeel_client::{
     Client, ClientConfig, ClientFile, ClientFileError, NewAccessKey, UserAction, UserSettings,
 };
-use evenkeel_local::users::{create_with, give_key};
+use evenkeel_http::users::{create_with, give_key};
 use evenkeel_model::catalogue::{AccessKeyRow, Rights, RightsError, UserRow};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

@@ -4,8 +4,8 @@
 //! exception is one that was turned off.
 
 use crate::steps::Step;
-use evenkeel_bench::output::html::date;
 use evenkeel_machines::{Begun, Fleet, FleetError, Machine};
+use evenkeel_units::date::date;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::spawn_local;

@@ -1,7 +1,7 @@
 //! How available writes were: successes in each second, and the longest times without any.
 
 use crate::workload::Success;
-use evenkeel_bench::pace;
+use evenkeel_report::pace;
 use std::fmt;
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use crate::Random;
 use crate::workload::{Asker, FILLING, Failure, KEY, NUMBER, Way, filling};
-use evenkeel_bench::target::endpoint::{Answer, Connections, Endpoint, attempt_headers};
 use evenkeel_history::{Consistency, Image, Outcome, Request};
+use evenkeel_http::{Answer, Connections, Endpoint, attempt_headers, is_throttled};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -132,13 +132,6 @@ fn http_outcome(request: Request, status: u16, text: &str) -> Result<Outcome, Fa
         }
         _ => Err(wrong()),
     }
-}
-
-/// Whether SDKs send a request again after an error of this type, though it is no fault of the server.
-pub fn is_throttled(error_type: &str) -> bool {
-    const TYPES: [&str; 3] =
-        ["ThrottlingException", "ProvisionedThroughputExceededException", "RequestLimitExceeded"];
-    TYPES.iter().any(|name| error_type.ends_with(name))
 }
 
 /// An attempt failed. An earlier one of the same write may have been made all the same.

@@ -2,10 +2,10 @@
 
 use crate::Random;
 use crate::brake::Brake;
-use evenkeel_bench::span;
 use evenkeel_canary::Alarm;
 use evenkeel_machines::{Deed, Machine};
 use evenkeel_model::ClusterId;
+use evenkeel_units::duration;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use std::fmt;
@@ -143,7 +143,7 @@ struct FaultEntry {
 }
 
 fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-    span::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
+    duration::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
 impl Plan {

@@ -9,10 +9,9 @@ use crate::steps::shown;
 use crate::turns::{Observer, Share, TURN, Turns};
 use alarms::{Fired, Judged, Verdict};
 use differences::{FELT_AFTER, differences, failed, noticed_first};
-use evenkeel_bench::BenchError;
-use evenkeel_bench::output::html::date;
-use evenkeel_bench::plot::{self, Scale, Series, Span, Timeline};
 use evenkeel_canary::Alarm;
+use evenkeel_report::plot::{self, Scale, Series, Span, Timeline};
+use evenkeel_units::date::date;
 use page::Part;
 use std::fs;
 use std::io;
@@ -79,7 +78,7 @@ impl Report {
     ///
     /// # Errors
     /// The picture cannot be drawn.
-    pub fn new(seen: &Seen, alarms: &[Alarm]) -> Result<Report, BenchError> {
+    pub fn new(seen: &Seen, alarms: &[Alarm]) -> Result<Report, plot::PlotError> {
         let judged = alarms::judge(&seen.happened, &seen.fired, alarms);
         let differences = differences(&seen.turns, &seen.happened);
         let mut findings = [&seen.troubles[..], &seen.violations].concat();
@@ -241,7 +240,7 @@ fn violations(seen: &Seen) -> Part {
 }
 
 /// What was answered and how fast, with the faults behind it.
-fn picture(seen: &Seen) -> Result<String, BenchError> {
+fn picture(seen: &Seen) -> Result<String, plot::PlotError> {
     let series = |value: fn(Share) -> Option<f64>| -> Vec<Series> {
         let line = |observer: &Observer| {
             let measured = seen.turns.of(*observer).filter_map(|(at, share)| Some((at, value(share)?)));

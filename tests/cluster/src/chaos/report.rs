@@ -7,12 +7,12 @@ use super::felt::{self, Summary};
 use super::members::Listing;
 use super::run::Options;
 use super::schedule::Kind;
-use evenkeel_bench::pace;
-use evenkeel_bench::plot::{self, Scale, Series, Span, Timeline};
 use evenkeel_gameday::gaps::{self, Gaps};
 use evenkeel_gameday::judge::{self, Violation};
 use evenkeel_gameday::workload::{Record, Success};
 use evenkeel_history::History;
+use evenkeel_report::pace;
+use evenkeel_report::plot::{self, Scale, Series, Span, Timeline};
 use std::time::Duration;
 
 /// In a run as long as this, every kind of fault must happen. Lost and damaged disks come one after the other, and that

@@ -4,7 +4,8 @@
 
 use super::ALARMS;
 use super::alarm::{Alarm, Severity, Shown, filled};
-use super::rules::{condition, span};
+use super::rules::condition;
+use evenkeel_units::duration;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -22,7 +23,7 @@ fn section(alarm: &Alarm) -> String {
     });
     let told = match alarm.lasts_s {
         0 => "immediately".to_owned(),
-        seconds => format!("after {}", span(seconds)),
+        seconds => format!("after {}", duration::prometheus(seconds)),
     };
     format!(
         "\n### {}\n\n**{summary}.** {} See [{}]({}).\n\nFires {told}: `{}`\n",

@@ -1,6 +1,7 @@
 //! The alarms as rules of Prometheus.
 
 use super::alarm::{Alarm, How, Over, Shown, Term, Value, When, filled};
+use evenkeel_units::duration;
 
 /// The rules as Prometheus reads them: `evenkeel dashboard --rules`.
 pub fn prometheus_rules(alarms: &[Alarm]) -> String {
@@ -18,7 +19,7 @@ pub fn prometheus_rules(alarms: &[Alarm]) -> String {
              annotations:\n          summary: {}\n          description: {}\n          manual: {}\n",
             alarm.name,
             quoted(&condition(alarm)),
-            span(alarm.lasts_s),
+            duration::prometheus(alarm.lasts_s),
             alarm.severity.name(),
             quoted(&filled(alarm.summary, template)),
             quoted(alarm.remedy),
@@ -72,14 +73,6 @@ fn series(term: &Term) -> String {
         Over::Now => found,
         Over::Rate { minutes } => format!("rate({found}[{minutes}m])"),
         Over::Increase { minutes } => format!("increase({found}[{minutes}m])"),
-    }
-}
-
-pub(super) fn span(seconds: u32) -> String {
-    match (seconds / 60, seconds % 60) {
-        (minutes, 0) if minutes > 0 && minutes % 60 == 0 => format!("{}h", minutes / 60),
-        (minutes, 0) => format!("{minutes}m"),
-        _ => format!("{seconds}s"),
     }
 }
 
@@ -235,8 +228,10 @@ mod tests {
             ),
             ("EvenkeelCheckpointsFail", "increase(evenkeel_checkpoints_failed_total[30m]) > 0", "30m"),
         ];
-        let found: Vec<_> =
-            ALARMS.iter().map(|alarm| (alarm.name, condition(alarm), span(alarm.lasts_s))).collect();
+        let found: Vec<_> = ALARMS
+            .iter()
+            .map(|alarm| (alarm.name, condition(alarm), duration::prometheus(alarm.lasts_s)))
+            .collect();
         let found: Vec<_> = found.iter().map(|(name, when, lasts)| (*name, &**when, &**lasts)).collect();
         assert_eq!(found, expected);
     }

@@ -6,7 +6,7 @@ use crate::config::AlarmsSection;
 use crate::numbers::Numbers;
 use crate::web;
 use bytes::Bytes;
-use evenkeel_process::certificate::day;
+use evenkeel_units::date::rfc3339;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::{Request, StatusCode};
 use http_body_util::Full;
@@ -85,8 +85,8 @@ impl Alert {
             fingerprint: fingerprint(&labels),
             labels,
             annotations,
-            starts_at: moment(call.lasting.since_s),
-            ends_at: call.until_s.map_or_else(|| NEVER.to_owned(), moment),
+            starts_at: rfc3339(call.lasting.since_s),
+            ends_at: call.until_s.map_or_else(|| NEVER.to_owned(), rfc3339),
             generator_url: "",
             is_repeated: call.is_repeated,
         }
@@ -101,13 +101,6 @@ fn fingerprint(labels: &Labels) -> String {
         hash.update(&[0xFF]);
     }
     format!("{:016x}", hash.digest())
-}
-
-/// A moment as RFC 3339 writes it.
-fn moment(at_s: u64) -> String {
-    let of_day_s = at_s % 86_400;
-    let (hour, minute, second) = (of_day_s / 3600, of_day_s / 60 % 60, of_day_s % 60);
-    format!("{}T{hour:02}:{minute:02}:{second:02}Z", day(i64::try_from(at_s).unwrap_or(i64::MAX)))
 }
 
 /// Alerts that wait to be sent.

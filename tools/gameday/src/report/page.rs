@@ -1,6 +1,6 @@
 //! How the parts of a report are written: as HTML or as Markdown.
 
-use evenkeel_bench::output::html::{document, escape};
+use evenkeel_report::html::{document, escape};
 
 /// A part of a report: a sentence and a table.
 pub struct Part {

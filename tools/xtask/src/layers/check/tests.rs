@@ -94,14 +94,14 @@ fn an_upward_dependency_between_folders_is_refused_of_either_kind() {
 fn an_upward_dependency_inside_a_folder_is_refused_of_either_kind() {
     for kind in [Kind::Normal, Kind::Test] {
         let said = said_after(|graph| depend(graph, "evenkeel-wire", "evenkeel-partition", kind));
-        assert_one(&said, &["evenkeel-wire → evenkeel-partition", "L1 to L2"]);
+        assert_one(&said, &["evenkeel-wire → evenkeel-partition", "L2 to L3"]);
     }
 }
 
 #[test]
 fn a_sideways_dependency_is_refused_unless_for_tests() {
     let said = said_after(|graph| depend(graph, "evenkeel-quic", "evenkeel-partition", Kind::Normal));
-    assert_one(&said, &["evenkeel-quic → evenkeel-partition", "L2 to L2"]);
+    assert_one(&said, &["evenkeel-quic → evenkeel-partition", "L3 to L3"]);
     let said = said_after(|graph| depend(graph, "evenkeel-quic", "evenkeel-partition", Kind::Test));
     assert_eq!(said, Vec::<String>::new());
 }
@@ -128,6 +128,9 @@ fn a_forbidden_crate_is_refused_however_indirectly_it_is_reached() {
         ("evenkeel-client", "hyper"),
         ("evenkeel-client", "glommio"),
         ("evenkeel-client", "io-uring"),
+        ("evenkeel-router", "evenkeel-storage"),
+        ("evenkeel-canary", "evenkeel-storage"),
+        ("evenkeel-gameday", "evenkeel-bench"),
         ("evenkeel-sim", "evenkeel-driver"),
         ("evenkeel-sim", "evenkeel-node"),
     ] {

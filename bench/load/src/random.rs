@@ -1,8 +1,5 @@
 //! Numbers that look random and that a seed determines (SplitMix64: Steele, Lea, Flood: "Fast splittable
 //! pseudorandom number generators", 2014).
-//!
-//! The load (`bench/load`) and the package of the other engines compile this very file too, so it uses nothing of the
-//! workspace.
 
 /// A sequence of numbers, from a seed.
 #[derive(Clone, Debug)]
@@ -10,14 +7,14 @@ pub struct Random(pub u64);
 
 impl Random {
     /// The next 64 bits.
-    pub fn next(&mut self) -> u64 {
+    pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         mix(self.0)
     }
 
     /// A number below `bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
-        ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
+        ((u128::from(self.draw()) * u128::from(bound)) >> 64) as u64
     }
 }
 

@@ -2,20 +2,20 @@
 //!
 //! Clients of a real system do not wait for each other. When a target stands still for a second, each operation that is
 //! due in that second suffers. So all of them are sent, and a latency counts from the moment when its operation was
-//! due. A closed loop (`load`) sends nothing meanwhile, and sees one slow operation.
+//! due. A closed loop (`closed_loop`) sends nothing meanwhile, and sees one slow operation.
 //!
-//! A load is made of moments ([`Starts`](evenkeel_load::Starts) at a fixed rate, or any iterator of times that never
+//! A load is made of moments ([`Starts`](crate::Starts) at a fixed rate, or any iterator of times that never
 //! fall) and of operations ([`Workload`]). What becomes of them is in a [`Recording`]. Its holder may look at it while
 //! the load goes on, and still has it if the load is given up.
 //!
 //! This is for benches that check answers and follow a cluster through its faults. Other loads are plans, which
-//! `evenkeel_load` carries out.
+//! [`run()`](crate::run()) carries out.
 
 mod recording;
 
 pub use recording::{Faults, Figures, Recording};
 
-use evenkeel_load::Pacer;
+use crate::Pacer;
 use std::cell::RefCell;
 use std::future::Future;
 use std::io;
@@ -146,7 +146,7 @@ mod tests {
     }
 
     fn wait(load: impl Future<Output = io::Result<()>>) {
-        crate::load::runtime().unwrap().block_on(LocalSet::new().run_until(load)).unwrap();
+        crate::closed_loop::runtime().unwrap().block_on(LocalSet::new().run_until(load)).unwrap();
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! are twice as long from then on.
 
 use super::Ended;
-use evenkeel_load::Backlog;
+use crate::Backlog;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -129,7 +129,7 @@ impl Recording {
     }
 
     /// An operation has ended, so long after it was due.
-    pub(crate) fn end(&mut self, due: Duration, took: Duration, Ended { kind, result }: Ended) {
+    pub fn end(&mut self, due: Duration, took: Duration, Ended { kind, result }: Ended) {
         let latencies = &mut self.turn_of(due)[kind];
         match result {
             Ok(()) => latencies.success(took),

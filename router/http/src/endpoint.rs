@@ -1,15 +1,11 @@
 //! An endpoint of DynamoDB's API as its clients see it: connections with one request at a time, and signatures.
 
-use super::{AccessArguments, Address, Protocol};
-use crate::error::BenchError;
+use crate::{Address, Connection, Fault, FaultKind, Protocol};
 use bytes::Bytes;
 use evenkeel_authentication::{AccessKey, DayKeys, sign_with};
-use evenkeel_load::{Fault, FaultKind};
 use http::header::{CONTENT_TYPE, HOST, HeaderName, HeaderValue};
 use http::{HeaderMap, Method, Request};
-use http_body_util::{BodyExt, Full};
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
+use http_body_util::Full;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -20,8 +16,6 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -45,7 +39,22 @@ const THROTTLES: [&str; 3] =
 const PASSING: [&str; 3] =
     ["ResourceInUseException", "TransactionCanceledException", "TransactionConflictException"];
 
-type Sender = SendRequest<Full<Bytes>>;
+/// A TLS configuration, and the name that the server's certificate must have.
+pub type Tls = (TlsConnector, ServerName<'static>);
+
+/// Why an endpoint cannot be configured.
+#[derive(Debug, thiserror::Error)]
+pub enum EndpointError {
+    /// The host name is invalid.
+    #[error("{0:?} is not a valid host name")]
+    Host(String),
+    /// The CA file is unreadable or has no usable certificate.
+    #[error("cannot use the CA file {0}: {1}")]
+    Ca(PathBuf, String),
+    /// This environment variable is missing.
+    #[error("{0} is not set, but the other half of the access key is")]
+    IncompleteKey(&'static str),
+}
 
 /// Where the API is, and how requests are signed.
 #[derive(Clone)]
@@ -53,7 +62,7 @@ pub struct Endpoint {
     /// Where connections go: `host:port`, or an address.
     authority: String,
     host: HeaderValue,
-    tls: Option<(TlsConnector, ServerName<'static>)>,
+    tls: Option<Tls>,
     signer: Option<Signer>,
 }
 
@@ -67,15 +76,14 @@ struct Signer {
 
 impl Signer {
     /// The keys in the environment, or made-up ones if there are none.
-    fn find(variable: impl Fn(&str) -> Option<String>) -> Result<Signer, BenchError> {
+    fn find(variable: impl Fn(&str) -> Option<String>) -> Result<Signer, EndpointError> {
         let find = |name: &str| variable(name).filter(|value| !value.is_empty());
         let key = match (find("AWS_ACCESS_KEY_ID"), find("AWS_SECRET_ACCESS_KEY")) {
             (Some(id), Some(secret)) => AccessKey { id, secret: secret.into() },
             (None, None) => AccessKey::generate(),
             (id, _) => {
-                let flag = if id.is_some() { "AWS_SECRET_ACCESS_KEY" } else { "AWS_ACCESS_KEY_ID" };
-                let reason = "it is not set, but the other half of the access key is".to_owned();
-                return Err(BenchError::Argument { flag, reason });
+                let variable = if id.is_some() { "AWS_SECRET_ACCESS_KEY" } else { "AWS_ACCESS_KEY_ID" };
+                return Err(EndpointError::IncompleteKey(variable));
             }
         };
         let region = find("AWS_REGION").or_else(|| find("AWS_DEFAULT_REGION"));
@@ -96,16 +104,15 @@ pub struct Answer {
 }
 
 impl Endpoint {
-    /// The endpoint at an address.
-    ///
-    /// # Errors
-    /// If the access key is not whole, or the certificates of authorities cannot be used.
-    pub fn new(address: &Address, access: &AccessArguments) -> Result<Endpoint, BenchError> {
-        let mut endpoint = Endpoint::with_key(address, None, access.ca.as_deref())?;
-        if !access.unsigned {
-            endpoint.signer = Some(Signer::find(|name| std::env::var(name).ok())?);
-        }
-        Ok(endpoint)
+    /// Signs with the credentials in the AWS environment variables, or with random ones if there are none.
+    pub fn signed_from_environment(self) -> Result<Endpoint, EndpointError> {
+        Ok(Endpoint { signer: Some(Signer::find(|name| std::env::var(name).ok())?), ..self })
+    }
+
+    /// An endpoint without TLS or signatures.
+    pub fn plain(address: SocketAddr) -> Endpoint {
+        let address = Address { protocol: Protocol::Http, authority: Some(address.to_string()) };
+        Endpoint::with_key(&address, None, None).expect("an IP address is a valid host")
     }
 
     /// The endpoint at an address, with this access key and region, or without signatures. Its certificate must come from
@@ -117,23 +124,14 @@ impl Endpoint {
         address: &Address,
         key: Option<(AccessKey, &str)>,
         ca: Option<&Path>,
-    ) -> Result<Endpoint, BenchError> {
+    ) -> Result<Endpoint, EndpointError> {
         let authority = address.authority.clone().unwrap_or_default();
-        let refuse = |reason: String| BenchError::Argument { flag: "--target", reason };
         // As SDKs sign it: without the port that goes without saying.
         let usual_port = address.protocol.port().map_or_else(String::new, |port| format!(":{port}"));
         let host = authority.strip_suffix(&usual_port).unwrap_or(&authority);
-        let host =
-            HeaderValue::from_str(host).map_err(|_| refuse(format!("{authority:?} is not a host name")))?;
-        let tls = match address.protocol {
-            Protocol::Https => {
-                let name = authority.rsplit_once(':').map_or(&*authority, |(name, _)| name);
-                let name = name.trim_start_matches('[').trim_end_matches(']').to_owned();
-                let name = ServerName::try_from(name).map_err(|error| refuse(error.to_string()))?;
-                Some((connector(ca)?, name))
-            }
-            _ => None,
-        };
+        let host = HeaderValue::from_str(host).map_err(|_| EndpointError::Host(authority.clone()))?;
+        let name = authority.rsplit_once(':').map_or(&*authority, |(name, _)| name);
+        let tls = (address.protocol == Protocol::Https).then(|| tls(name, ca)).transpose()?;
         let signer = key.map(|(key, region)| Signer { key, session_token: None, region: region.to_owned() });
         Ok(Endpoint { authority, host, tls, signer })
     }
@@ -143,25 +141,9 @@ impl Endpoint {
         Endpoint { authority: address.to_string(), ..self.clone() }
     }
 
-    /// Makes a connection.
-    async fn connect(&self) -> Result<Sender, Fault> {
-        let connecting = async {
-            let stream = TcpStream::connect(&self.authority).await.map_err(|error| self.unreached(&error))?;
-            stream.set_nodelay(true).map_err(|error| self.unreached(&error))?;
-            self.greet(stream).await
-        };
-        let connected = timeout(CONNECTED_WITHIN, connecting).await;
-        connected.unwrap_or_else(|_| Err(self.unreached(&std::io::ErrorKind::TimedOut.into())))
-    }
-
-    async fn greet(&self, stream: TcpStream) -> Result<Sender, Fault> {
-        match &self.tls {
-            None => open(stream).await,
-            Some((connector, name)) => {
-                let stream = connector.connect(name.clone(), stream).await;
-                open(stream.map_err(|error| self.unreached(&error))?).await
-            }
-        }
+    async fn connect(&self) -> Result<Connection, Fault> {
+        let connected = timeout(CONNECTED_WITHIN, Connection::open(&self.authority, self.tls.as_ref())).await;
+        connected.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| self.unreached(&error))
     }
 
     fn unreached(&self, error: &std::io::Error) -> Fault {
@@ -212,15 +194,14 @@ pub fn attempt_headers(invocation: &str, number: u32, max: u32) -> HeaderMap {
 ///
 /// # Errors
 /// If the file cannot be read, or has no certificate that can be used.
-pub fn connector(ca: Option<&Path>) -> Result<TlsConnector, BenchError> {
+pub(crate) fn tls(host: &str, ca: Option<&Path>) -> Result<Tls, EndpointError> {
+    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+    let name = name.map_err(|_| EndpointError::Host(host.to_owned()))?;
     let named = || ["AWS_CA_BUNDLE", "SSL_CERT_FILE"].into_iter().find_map(std::env::var_os);
     let system = || named().map_or(PathBuf::from(AUTHORITIES), PathBuf::from);
     let file = ca.map_or_else(system, Path::to_owned);
-    let pem = std::fs::read(&file).map_err(|source| BenchError::File { path: file.clone(), source })?;
-    let refuse = |reason: String| BenchError::Argument {
-        flag: "--ca",
-        reason: format!("{} cannot be used: {reason}", file.display()),
-    };
+    let refuse = |reason: String| EndpointError::Ca(file.clone(), reason);
+    let pem = std::fs::read(&file).map_err(|error| refuse(error.to_string()))?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     let mut roots = RootCertStore::empty();
     let (usable, _) = roots.add_parsable_certificates(found.map_err(|error| refuse(error.to_string()))?);
@@ -230,17 +211,10 @@ pub fn connector(ca: Option<&Path>) -> Result<TlsConnector, BenchError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| refuse(error.to_string()))?;
-    Ok(TlsConnector::from(Arc::new(builder.with_root_certificates(roots).with_no_client_auth())))
+    Ok((TlsConnector::from(Arc::new(builder.with_root_certificates(roots).with_no_client_auth())), name))
 }
 
-async fn open(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Sender, Fault> {
-    let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| lost(&error))?;
-    // It ends with the sender. What goes wrong on it is told to the request under way.
-    tokio::spawn(async move { drop(connection.await) });
-    Ok(sender)
-}
-
-fn lost(error: &hyper::Error) -> Fault {
+fn lost(error: &std::io::Error) -> Fault {
     let message = error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
     Fault { kind: FaultKind::Unanswered, code: "connection lost".to_owned(), message }
 }
@@ -249,7 +223,7 @@ fn lost(error: &hyper::Error) -> Fault {
 /// requests wait.
 pub struct Connections {
     endpoint: Endpoint,
-    idle: RefCell<Vec<Sender>>,
+    idle: RefCell<Vec<Connection>>,
     room: Semaphore,
     day_keys: RefCell<DayKeys>,
 }
@@ -294,9 +268,8 @@ impl Connections {
         let request =
             self.endpoint.request(operation, body.into(), headers, &mut self.day_keys.borrow_mut())?;
         let mut connection = self.connection().await?;
-        let response = connection.send_request(request).await.map_err(|error| lost(&error))?;
+        let response = connection.send(request, usize::MAX).await.map_err(|error| lost(&error))?;
         let (head, body) = response.into_parts();
-        let body = body.collect().await.map_err(|error| lost(&error))?.to_bytes();
         // If the answer is given up before, its connection ends.
         self.idle.borrow_mut().push(connection);
         Ok(Answer { status: head.status.as_u16(), headers: head.headers, body })
@@ -330,7 +303,7 @@ impl Connections {
         self.idle.borrow_mut().clear();
     }
 
-    async fn connection(&self) -> Result<Sender, Fault> {
+    async fn connection(&self) -> Result<Connection, Fault> {
         loop {
             let idle = self.idle.borrow_mut().pop();
             let Some(mut idle) = idle else { return self.endpoint.connect().await };
@@ -352,6 +325,11 @@ impl Answer {
     }
 }
 
+/// Whether this error type, with or without its namespace, is a throttling error, which SDKs retry.
+pub fn is_throttled(error_type: &str) -> bool {
+    THROTTLES.iter().any(|name| error_type.ends_with(name))
+}
+
 /// What an answer counts as that is no success.
 fn refusal(status: u16, body: &[u8]) -> Fault {
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
@@ -363,7 +341,7 @@ fn refusal(status: u16, body: &[u8]) -> Fault {
     let said = json["message"].as_str().or_else(|| json["Message"].as_str()).map(str::to_owned);
     let message = said.unwrap_or_else(|| String::from_utf8_lossy(body).into_owned());
     let kind = match status {
-        _ if THROTTLES.contains(&&*code) => FaultKind::Throttled,
+        _ if is_throttled(&code) => FaultKind::Throttled,
         // A proxy that is short of time or room says so by these.
         408 | 429 => FaultKind::Refused,
         400..=499 if !PASSING.contains(&&*code) => FaultKind::Final,
@@ -375,27 +353,14 @@ fn refusal(status: u16, body: &[u8]) -> Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_local::certificates::{self, IdentityFiles};
     use rustls::ServerConfig;
     use rustls::pki_types::PrivateKeyDer;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
 
-    fn access(ca: Option<PathBuf>) -> AccessArguments {
-        let nowhere = PathBuf::from("nowhere");
-        AccessArguments {
-            cluster: nowhere.clone(),
-            zone: None,
-            connections: None,
-            unsigned: true,
-            ca,
-            peers: nowhere,
-        }
-    }
-
-    fn endpoint(address: &str, ca: Option<PathBuf>) -> Result<Endpoint, BenchError> {
-        Endpoint::new(&address.parse().unwrap(), &access(ca))
+    fn endpoint(address: &str, ca: Option<PathBuf>) -> Result<Endpoint, EndpointError> {
+        Endpoint::with_key(&address.parse().unwrap(), None, ca.as_deref())
     }
 
     #[test]
@@ -431,7 +396,7 @@ mod tests {
         assert_eq!(with(&["AWS_DEFAULT_REGION"]).unwrap().region, "x");
         assert_eq!(with(&[]).unwrap().region, REGION_DEFAULT);
         let half = with(&["AWS_ACCESS_KEY_ID"]).unwrap_err().to_string();
-        assert!(half.starts_with("AWS_SECRET_ACCESS_KEY: it is not set"), "{half}");
+        assert!(half.starts_with("AWS_SECRET_ACCESS_KEY is not set"), "{half}");
     }
 
     #[test]
@@ -446,40 +411,36 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_request_over_tls_is_answered_if_the_authority_is_trusted() {
+    #[tokio::test]
+    async fn a_request_over_tls_is_answered_if_the_authority_is_trusted() {
         let directory = tempfile::tempdir().unwrap();
-        certificates::make(directory.path(), 1).unwrap();
-        let IdentityFiles { ca, certificate, key } =
-            certificates::files(directory.path(), &certificates::node(1));
-        let chain = vec![CertificateDer::from_pem_file(certificate).unwrap()];
+        let issued = rcgen::generate_simple_self_signed(["node.evenkeel".to_owned()]).unwrap();
+        let ca = directory.path().join("ca.pem");
+        std::fs::write(&ca, issued.cert.pem()).unwrap();
+        let (chain, key) = (vec![issued.cert.der().clone()], issued.signing_key.serialize_der());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let config = builder.unwrap().with_no_client_auth();
-        let config = config.with_single_cert(chain, PrivateKeyDer::from_pem_file(key).unwrap()).unwrap();
+        let config = config.with_single_cert(chain, PrivateKeyDer::try_from(key).unwrap()).unwrap();
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let unreadable = endpoint("https://h", Some(directory.path().join("none"))).err().unwrap();
-        assert!(matches!(unreadable, BenchError::File { .. }), "{unreadable}");
-        crate::load::runtime().unwrap().block_on(async {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let port = listener.local_addr().unwrap().port();
-            tokio::spawn(async move {
-                let (stream, _) = listener.accept().await.unwrap();
-                let mut stream = acceptor.accept(stream).await.unwrap();
-                let mut request = Vec::new();
-                while !request.ends_with(b"{}") {
-                    assert_ne!(stream.read_buf(&mut request).await.unwrap(), 0);
-                }
-                let request = String::from_utf8(request).unwrap();
-                assert!(request.contains("amz-sdk-request: attempt=2; max=3\r\n"), "{request}");
-                stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}").await.unwrap();
-            });
-            let endpoint = endpoint(&format!("https://node.evenkeel:{port}"), Some(ca)).unwrap();
-            let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-            let mut connection = endpoint.greet(stream).await.unwrap();
-            let (body, headers) = (Bytes::from_static(b"{}"), attempt_headers("id", 2, 3));
-            let request = endpoint.request("ListTables", body, &headers, &mut DayKeys::default()).unwrap();
-            assert_eq!(connection.send_request(request).await.unwrap().status(), 200);
+        assert!(matches!(unreadable, EndpointError::Ca(..)), "{unreadable}");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        tokio::spawn(async move {
+            let (stream, _) = listener.accept().await.unwrap();
+            let mut stream = acceptor.accept(stream).await.unwrap();
+            let mut request = Vec::new();
+            while !request.ends_with(b"{}") {
+                assert_ne!(stream.read_buf(&mut request).await.unwrap(), 0);
+            }
+            let request = String::from_utf8(request).unwrap();
+            assert!(request.contains("amz-sdk-request: attempt=2; max=3\r\n"), "{request}");
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}").await.unwrap();
         });
+        let endpoint = endpoint(&format!("https://node.evenkeel:{port}"), Some(ca)).unwrap();
+        let connections = Connections::lazy(endpoint.at(([127, 0, 0, 1], port).into()), 1);
+        let answer = connections.send_with("ListTables", "{}", &attempt_headers("id", 2, 3)).await;
+        assert_eq!(answer.unwrap().status, 200);
     }
 }

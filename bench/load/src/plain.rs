@@ -2,9 +2,6 @@
 //!
 //! An item is defined by its number and its version. Each of the operations in flight has the numbers of one
 //! residue class, so no item is written by two at the same time.
-//!
-//! The package that runs the other replicated systems compiles this very file too, so it uses nothing of the
-//! workspace.
 
 /// Number of items.
 pub const ITEMS: u32 = 16_384;

@@ -3,8 +3,6 @@
 //! Every step runs in a process of its own, which opens the engine's directory, does the step, prints its
 //! [`Outcome`] as one line of JSON and ends without closing anything, as if it was killed. So the memory and
 //! IO of an engine are those of its process, and the next step must find whatever it acknowledged.
-//!
-//! The package of the other engines compiles this very file too, with `random`: it uses nothing of the workspace.
 
 pub use crate::random::Random;
 
@@ -482,7 +480,7 @@ pub fn value(number: u64, version: u64, value_bytes: usize) -> Vec<u8> {
     value[16..24].copy_from_slice(&number.to_le_bytes());
     let mut random = filler(number, version);
     for eight in value[32..].chunks_mut(8) {
-        eight.copy_from_slice(&random.next().to_le_bytes()[..eight.len()]);
+        eight.copy_from_slice(&random.draw().to_le_bytes()[..eight.len()]);
     }
     value
 }
@@ -494,7 +492,7 @@ fn filler(number: u64, version: u64) -> Random {
 /// Whether a value belongs to an item, in any version; checks only its beginning.
 pub fn is_value_of(value: &[u8], number: u64) -> bool {
     let Some(version) = read_u64(value, 8) else { return false };
-    read_u64(value, 16) == Some(number) && read_u64(value, 32) == Some(filler(number, version).next())
+    read_u64(value, 16) == Some(number) && read_u64(value, 32) == Some(filler(number, version).draw())
 }
 
 fn read_u64(bytes: &[u8], at: usize) -> Option<u64> {

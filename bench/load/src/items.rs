@@ -10,7 +10,7 @@
 //! All of them are strings, and the first three have ten digits. So a request is made once for each size of items.
 //! Later only the digits are written, into copies of it.
 
-use evenkeel_load::{Dataset, Fault, FaultKind};
+use crate::{Dataset, Fault, FaultKind};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -137,7 +137,7 @@ impl Templates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_load::Sizes;
+    use crate::Sizes;
 
     #[test]
     fn digits_are_written_where_the_marks_are() {

@@ -1,4 +1,4 @@
-//! Spans of time in arguments: `10s`, `500ms`, `5m`, `2h`, `7d`.
+//! Durations: `10s`, `500ms`, `5m`, `2h`, `7d`.
 
 use std::time::Duration;
 
@@ -24,6 +24,30 @@ pub fn parse(text: &str) -> Result<Duration, String> {
         return Err(format!("{text:?} is not between 1us and a year"));
     }
     Ok(Duration::from_micros(us.round() as u64))
+}
+
+/// A time span in its largest unit.
+pub fn span(milliseconds: u64) -> String {
+    match milliseconds / 1000 {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7200 => format!("{} min", seconds / 60),
+        seconds @ 7200..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} d", seconds / 86_400),
+    }
+}
+
+/// A duration as a command-line argument.
+pub fn argument(span: Duration) -> String {
+    if span.is_zero() { "0".to_owned() } else { format!("{span:?}").replace('µ', "u") }
+}
+
+/// A duration in Prometheus' syntax.
+pub fn prometheus(seconds: u32) -> String {
+    match (seconds / 60, seconds % 60) {
+        (minutes, 0) if minutes > 0 && minutes % 60 == 0 => format!("{}h", minutes / 60),
+        (minutes, 0) => format!("{minutes}m"),
+        _ => format!("{seconds}s"),
+    }
 }
 
 #[cfg(test)]

@@ -2,10 +2,8 @@
 //!
 //! All run on the calling thread, in tasks of one runtime. They wait for nothing but answers, unless a load wants
 //! pauses. This module does not know what an operation is.
-//!
-//! The package that runs the other replicated systems compiles this very file too, with `tally` and `machine`,
-//! so that all systems are measured in the same way. Therefore these files use nothing of the workspace.
 
+use crate::generator::Workload;
 use crate::machine;
 use crate::tally::{Measured, Tally};
 use std::cell::RefCell;
@@ -38,6 +36,26 @@ pub trait Slot {
 
     /// Does one operation and says how it ended.
     fn operate(&mut self) -> impl Future<Output = Outcome>;
+
+    /// Whether the slot stops after the operation that has just ended.
+    fn is_finished(&self) -> bool {
+        false
+    }
+}
+
+/// A slot whose operation is a closure.
+pub struct FromFn<F>(pub F);
+
+impl<F: AsyncFnMut() -> Outcome> Slot for FromFn<F> {
+    async fn operate(&mut self) -> Outcome {
+        self.0().await
+    }
+}
+
+impl<W: Workload> Slot for Rc<W> {
+    async fn operate(&mut self) -> Outcome {
+        W::operate(self).await.result.map_or_else(|fault| Outcome::Failed(fault.message), |()| Outcome::Right)
+    }
 }
 
 /// How long the load lasts.
@@ -47,6 +65,8 @@ pub enum Lasting {
     Time(Duration),
     /// For this many operations of each slot.
     Operations(u32),
+    /// Until every slot [is finished](Slot::is_finished).
+    UntilFinished,
 }
 
 /// A runtime for load on the calling thread.
@@ -59,7 +79,7 @@ pub fn runtime() -> io::Result<Runtime> {
 
 /// Runs all slots and measures them.
 pub async fn run<S: Slot + 'static>(slots: Vec<S>, lasting: Lasting) -> Measured {
-    let tally = Rc::new(RefCell::new(Tally::new()));
+    let tally = Rc::new(RefCell::new(Tally::default()));
     let local = LocalSet::new();
     let before = machine::now();
     let start = Instant::now();
@@ -69,7 +89,7 @@ pub async fn run<S: Slot + 'static>(slots: Vec<S>, lasting: Lasting) -> Measured
     local.await;
     let took = start.elapsed();
     let busy = before.and_then(machine::Moment::until_now);
-    tally.replace(Tally::new()).measure(took, busy)
+    tally.replace(Tally::default()).measure(took, busy)
 }
 
 async fn run_slot<S: Slot>(mut slot: S, start: Instant, lasting: Lasting, tally: Rc<RefCell<Tally>>) {
@@ -78,7 +98,8 @@ async fn run_slot<S: Slot>(mut slot: S, start: Instant, lasting: Lasting, tally:
         slot.rest().await;
         let is_over = match lasting {
             Lasting::Time(time) => start.elapsed() >= time,
-            Lasting::Operations(operations) => done == operations,
+            Lasting::Operations(operations) => done == u64::from(operations),
+            Lasting::UntilFinished => false,
         };
         if is_over {
             return;
@@ -93,6 +114,9 @@ async fn run_slot<S: Slot>(mut slot: S, start: Instant, lasting: Lasting, tally:
             Outcome::Wrong(reason) => tally.wrong(reason),
             Outcome::Failed(reason) => tally.error(reason),
             Outcome::Broken(reason) => return tally.error(reason),
+        }
+        if slot.is_finished() {
+            return;
         }
     }
 }

@@ -3,8 +3,6 @@
 //! The process is started with the system's name and a directory. When the system runs and holds all items, it
 //! says [`Ready`]. Each [`Load`] it reads is answered by a [`Measured`](crate::tally::Measured). It ends the system
 //! and itself when its standard input ends.
-//!
-//! The package of the other systems compiles this very file too, so it uses nothing of the workspace.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,7 +1,8 @@
 //! Moments as people type and read them: `2026-08-01T12:00:00Z`, in UTC.
 
 use evenkeel_model::Timestamp;
-use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
+use evenkeel_model::time::time_text;
+use time::{Date, Month, PrimitiveDateTime, Time};
 
 const NS_PER_SECOND: u64 = 1_000_000_000;
 
@@ -33,13 +34,19 @@ fn numbers(text: &str, between: char) -> Option<[u16; 3]> {
     numbers?.try_into().ok()
 }
 
-/// Writes a moment, to the second.
+/// Formats seconds since the Unix epoch: `2026-08-01T12:00:00Z`.
+pub fn rfc3339(unix_s: u64) -> String {
+    time_text(unix_s.saturating_mul(1000)).replace(".000Z", "Z")
+}
+
+/// Formats milliseconds since the Unix epoch for reports: `2026-08-01 12:00 UTC`.
+pub fn date(unix_ms: u64) -> String {
+    rfc3339(unix_ms / 60_000 * 60).replace('T', " ").replace(":00Z", " UTC")
+}
+
+/// Formats a timestamp, to the second.
 pub fn shown(time: Timestamp) -> String {
-    let seconds = i64::try_from(time.0 / NS_PER_SECOND).unwrap_or_default();
-    let at = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    let (year, month, day) = at.to_calendar_date();
-    let (hour, minute, second) = at.to_hms();
-    format!("{year:04}-{:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z", u8::from(month))
+    rfc3339(time.0 / NS_PER_SECOND)
 }
 
 /// Writes a moment, to the microsecond.
@@ -50,6 +57,19 @@ pub fn exact(time: Timestamp) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn moments_are_told_as_dates() {
+        for (unix_ms, told) in [
+            (0, "1970-01-01 00:00 UTC"),
+            (951_782_340_000, "2000-02-28 23:59 UTC"),
+            (951_782_400_000, "2000-02-29 00:00 UTC"),
+            (4_107_542_399_000, "2100-02-28 23:59 UTC"),
+            (4_107_542_400_000, "2100-03-01 00:00 UTC"),
+        ] {
+            assert_eq!(date(unix_ms), told);
+        }
+    }
 
     #[test]
     fn moments_are_read_as_they_are_written_and_others_are_refused() {

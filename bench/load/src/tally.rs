@@ -1,7 +1,7 @@
 //! The counts of a phase: latencies of operations that succeeded, and everything that did not.
 //!
 //! Every attempt is counted before it is made, and ends as exactly one of a success, an error or a
-//! wrong answer; [`Tally::faults`] checks this.
+//! wrong answer; [`Measured::faults`] checks this.
 
 use crate::machine::Busy;
 use hdrhistogram::Histogram;
@@ -22,9 +22,8 @@ pub struct Tally {
     first_fault: Option<String>,
 }
 
-impl Tally {
-    /// Nothing counted yet.
-    pub fn new() -> Tally {
+impl Default for Tally {
+    fn default() -> Tally {
         let latencies = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3);
         Tally {
             latencies: latencies.expect("the bounds are in order and three digits are supported"),
@@ -34,7 +33,9 @@ impl Tally {
             first_fault: None,
         }
     }
+}
 
+impl Tally {
     /// An operation begins.
     pub fn attempt(&mut self) {
         self.attempts += 1;
@@ -140,7 +141,7 @@ mod tests {
     use super::*;
 
     fn measured(change: impl FnOnce(&mut Tally)) -> Measured {
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         for _ in 0..10 {
             tally.attempt();
             tally.success(Instant::now());
@@ -166,7 +167,7 @@ mod tests {
         assert_eq!((wrong.wrong, wrong.faults().len()), (1, 1));
         let lost = measured(Tally::attempt);
         assert_eq!(lost.faults(), ["11 operations began, 10 ended"]);
-        let nothing = Tally::new().measure(Duration::from_secs(1), None);
+        let nothing = Tally::default().measure(Duration::from_secs(1), None);
         assert_eq!(nothing.faults()[0], "no operation succeeded");
     }
 }

@@ -2,15 +2,18 @@
 //!
 //! It draws numbers and labels, and does not know what they mean.
 
-use crate::error::BenchError;
-use crate::report::figure;
+use crate::figure;
 use plotters::coord::Shift;
 use plotters::prelude::*;
 use std::fmt::Display;
 use std::ops::Range;
 use std::path::Path;
 
-const PHASE: &str = "plot";
+/// Why a plot could not be drawn or written.
+#[derive(Debug, thiserror::Error)]
+#[error("plot: {0}")]
+pub struct PlotError(String);
+
 const FONT: &str = "sans-serif";
 const TIMELINE_PIXELS: (u32, u32) = (1000, 420);
 /// Height of each of several timelines below each other.
@@ -153,7 +156,7 @@ enum Across {
 ///
 /// # Errors
 /// The file could not be written.
-pub fn timeline(file: &Path, timeline: &Timeline<'_>) -> Result<(), BenchError> {
+pub fn timeline(file: &Path, timeline: &Timeline<'_>) -> Result<(), PlotError> {
     write(file, &svg(TIMELINE_PIXELS, |area| draw_timeline(area, timeline, &[], Across::Seconds))?)
 }
 
@@ -162,7 +165,7 @@ pub fn timeline(file: &Path, timeline: &Timeline<'_>) -> Result<(), BenchError> 
 ///
 /// # Errors
 /// The file could not be written.
-pub fn timelines(file: &Path, timelines: &[Timeline<'_>], spans: &[Span]) -> Result<(), BenchError> {
+pub fn timelines(file: &Path, timelines: &[Timeline<'_>], spans: &[Span]) -> Result<(), PlotError> {
     write(file, &timelines_svg(timelines, spans)?)
 }
 
@@ -170,7 +173,7 @@ pub fn timelines(file: &Path, timelines: &[Timeline<'_>], spans: &[Span]) -> Res
 ///
 /// # Errors
 /// A timeline cannot be drawn.
-pub fn timelines_svg(timelines: &[Timeline<'_>], spans: &[Span]) -> Result<String, BenchError> {
+pub fn timelines_svg(timelines: &[Timeline<'_>], spans: &[Span]) -> Result<String, PlotError> {
     let labels = labels(spans);
     let legend_lines = u32::try_from(labels.len().div_ceil(LEGEND_COLUMNS)).expect("a few");
     let panels_height = PANEL_HEIGHT * u32::try_from(timelines.len()).expect("a few");
@@ -189,7 +192,7 @@ pub fn timelines_svg(timelines: &[Timeline<'_>], spans: &[Span]) -> Result<Strin
 ///
 /// # Errors
 /// It cannot be drawn.
-pub fn distribution(title: &str, unit: &str, series: &[Series]) -> Result<String, BenchError> {
+pub fn distribution(title: &str, unit: &str, series: &[Series]) -> Result<String, PlotError> {
     let nines = |(part, value): &(f64, f64)| (-(1.0_f64 - part).log10(), *value);
     let series: Vec<Series> = series
         .iter()
@@ -211,7 +214,7 @@ pub fn bars(
     title: &str,
     groups: &[Bars],
     below: Option<&Timeline<'_>>,
-) -> Result<(), BenchError> {
+) -> Result<(), PlotError> {
     let rows = groups.len().div_ceil(GROUPS_IN_ROW);
     let width = GROUP_PIXELS.0 * u32::try_from(GROUPS_IN_ROW).expect("a few");
     let bars_height = TITLE_PIXELS + GROUP_PIXELS.1 * u32::try_from(rows).expect("few groups");
@@ -227,17 +230,14 @@ pub fn bars(
     write(file, &drawn)
 }
 
-fn write(file: &Path, svg: &str) -> Result<(), BenchError> {
-    std::fs::write(file, svg).map_err(|source| BenchError::File { path: file.to_owned(), source })
+fn write(file: &Path, svg: &str) -> Result<(), PlotError> {
+    std::fs::write(file, svg).map_err(|source| PlotError(format!("{}: {source}", file.display())))
 }
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
 /// The text of an SVG file of this size, on which something is drawn.
-fn svg(
-    size: (u32, u32),
-    draw: impl FnOnce(&Area<'_>) -> Result<(), BenchError>,
-) -> Result<String, BenchError> {
+fn svg(size: (u32, u32), draw: impl FnOnce(&Area<'_>) -> Result<(), PlotError>) -> Result<String, PlotError> {
     let mut text = String::new();
     let area = SVGBackend::with_string(&mut text, size).into_drawing_area();
     area.fill(&WHITE).map_err(fault)?;
@@ -252,7 +252,7 @@ fn draw_timeline(
     timeline: &Timeline<'_>,
     spans: &[Span],
     across: Across,
-) -> Result<(), BenchError> {
+) -> Result<(), PlotError> {
     let lines: Vec<_> = timeline.series.iter().map(|series| timeline.scale.place(&series.points)).collect();
     let ends = lines.iter().flatten().map(|point| point.0);
     let ends = ends.chain(timeline.marks.iter().map(|mark| mark.at_seconds));
@@ -328,7 +328,7 @@ fn span_colour(labels: &[&str], label: &str) -> RGBColor {
     SPAN_COLOURS[at % SPAN_COLOURS.len()]
 }
 
-fn draw_legend(area: &Area<'_>, labels: &[&str]) -> Result<(), BenchError> {
+fn draw_legend(area: &Area<'_>, labels: &[&str]) -> Result<(), PlotError> {
     let width = TIMELINE_PIXELS.0 as i32 / LEGEND_COLUMNS as i32;
     for (at, label) in labels.iter().enumerate() {
         let x = 40 + (at % LEGEND_COLUMNS) as i32 * width;
@@ -340,7 +340,7 @@ fn draw_legend(area: &Area<'_>, labels: &[&str]) -> Result<(), BenchError> {
     Ok(())
 }
 
-fn draw_bars(area: &Area<'_>, group: &Bars) -> Result<(), BenchError> {
+fn draw_bars(area: &Area<'_>, group: &Bars) -> Result<(), PlotError> {
     let top = greatest(group.values.iter().map(|value| value.1)) * 1.2;
     let mut chart = ChartBuilder::on(area)
         .caption(&group.title, (FONT, 13))
@@ -358,8 +358,8 @@ fn draw_bars(area: &Area<'_>, group: &Bars) -> Result<(), BenchError> {
     Ok(())
 }
 
-fn fault(error: impl Display) -> BenchError {
-    BenchError::Phase { phase: PHASE, reason: error.to_string() }
+fn fault(error: impl Display) -> PlotError {
+    PlotError(error.to_string())
 }
 
 fn greatest(values: impl Iterator<Item = f64>) -> f64 {

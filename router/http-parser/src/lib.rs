@@ -1,11 +1,11 @@
 //! The parser of the HTTP fast path.
 //!
-//! It uses nothing else of this crate: the fuzz target `http` compiles this file and compares it with hyper.
+//! It is a crate of its own so that the fuzz target `http` can compare it with hyper without building the router.
 
 use bytes::Bytes;
+use http::header::{HeaderMap, HeaderName, HeaderValue};
+use http::{Method, Request};
 use httparse::{Header, Status};
-use hyper::header::{HeaderMap, HeaderName, HeaderValue};
-use hyper::{Method, Request};
 use std::mem::{self, MaybeUninit};
 
 /// Most bytes of a plain request, its head included.

@@ -1,0 +1,88 @@
+//! One HTTP connection, with or without TLS.
+
+use crate::endpoint::{Tls, tls};
+use bytes::Bytes;
+use http::header::{HOST, HeaderValue};
+use http::{Request, Response};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use std::io::{Error, Result};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+
+/// A connection with one request in flight at a time. Dropping it closes it.
+pub struct Connection(Sender);
+
+enum Sender {
+    Http1(http1::SendRequest<Full<Bytes>>),
+    Http2(http2::SendRequest<Full<Bytes>>),
+}
+
+impl Connection {
+    /// Connects to `host:port` with HTTP/1.1.
+    pub async fn open(authority: &str, tls: Option<&Tls>) -> Result<Connection> {
+        let stream = connect(authority).await?;
+        match tls {
+            None => handshake(stream).await,
+            Some((connector, name)) => handshake(connector.connect(name.clone(), stream).await?).await,
+        }
+    }
+
+    /// Connects with cleartext HTTP/2, by prior knowledge.
+    pub async fn open_http2(authority: &str) -> Result<Connection> {
+        let stream = TokioIo::new(connect(authority).await?);
+        let (sender, driver) = http2::handshake(TokioExecutor::new(), stream).await.map_err(Error::other)?;
+        tokio::spawn(driver);
+        Ok(Connection(Sender::Http2(sender)))
+    }
+
+    /// Waits until a request can be sent; fails if the server has closed the connection.
+    pub(crate) async fn ready(&mut self) -> Result<()> {
+        match &mut self.0 {
+            Sender::Http1(sender) => sender.ready().await.map_err(Error::other),
+            Sender::Http2(sender) => sender.ready().await.map_err(Error::other),
+        }
+    }
+
+    /// Sends a request unchanged and reads the response; fails if its body exceeds `bytes_max`.
+    pub async fn send(&mut self, request: Request<Full<Bytes>>, bytes_max: usize) -> Result<Response<Bytes>> {
+        self.ready().await?;
+        let response = match &mut self.0 {
+            Sender::Http1(sender) => sender.send_request(request).await,
+            Sender::Http2(sender) => sender.send_request(request).await,
+        };
+        let (head, body) = response.map_err(Error::other)?.into_parts();
+        let body = Limited::new(body, bytes_max).collect().await.map_err(Error::other)?;
+        Ok(Response::from_parts(head, body.to_bytes()))
+    }
+}
+
+/// Sends a request to its absolute URL on a new connection. Redirects are not followed.
+pub async fn fetch(mut request: Request<Full<Bytes>>, bytes_max: usize) -> Result<Response<Bytes>> {
+    let url = request.uri().clone();
+    let authority = url.authority().ok_or_else(|| Error::other("the URL has no host"))?;
+    let is_https = url.scheme_str() == Some("https");
+    let port = authority.port_u16().unwrap_or(if is_https { 443 } else { 80 });
+    let path = url.path_and_query().map_or("/", |path| path.as_str());
+    *request.uri_mut() = path.parse().map_err(Error::other)?;
+    // Credentials in the URL stay out of the Host header.
+    let host = authority.as_str().rsplit('@').next().unwrap_or_default();
+    request.headers_mut().insert(HOST, HeaderValue::from_str(host).map_err(Error::other)?);
+    let tls = is_https.then(|| tls(authority.host(), None)).transpose().map_err(Error::other)?;
+    let mut connection = Connection::open(&format!("{}:{port}", authority.host()), tls.as_ref()).await?;
+    connection.send(request, bytes_max).await
+}
+
+async fn connect(authority: &str) -> Result<TcpStream> {
+    let stream = TcpStream::connect(authority).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+async fn handshake(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Connection> {
+    let (sender, driver) = http1::handshake(TokioIo::new(stream)).await.map_err(Error::other)?;
+    // The task ends with the sender, and reports its errors to the request in flight.
+    tokio::spawn(driver);
+    Ok(Connection(Sender::Http1(sender)))
+}

@@ -1,0 +1,13 @@
+//! The HTTP client of the canary, game days, benchmarks, the CLI and the tests.
+//!
+//! A [`Connection`] sends any request. [`Connections`] is a pool that signs and sends DynamoDB operations.
+
+mod address;
+mod connection;
+mod endpoint;
+pub mod users;
+
+pub use address::{Address, Protocol};
+pub use connection::{Connection, fetch};
+pub use endpoint::{Answer, Connections, Endpoint, EndpointError, attempt_headers, is_throttled};
+pub use evenkeel_availability::{Fault, FaultKind};
