@@ -11,8 +11,7 @@ pub fn evenkeel() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match std::env::var_os("EVENKEEL_BINARY") {
         Some(path) => path.into(),
-        // Building the tests of the binary's own package also builds the binary.
-        None => build(&["test", "--no-run", "--workspace", "--test", "command_line"], "bin", "evenkeel"),
+        None => built().join("evenkeel"),
     })
 }
 
@@ -32,22 +31,30 @@ pub async fn printed(arguments: &[&str]) -> String {
 
 /// The path of the example of this name.
 pub fn example(name: &str) -> PathBuf {
-    // `cargo test` would make a program of its tests.
-    build(&["build", "--workspace", "--example", name], "example", name)
+    built().join("examples").join(name)
 }
 
-/// Lets cargo build a program, or find that it is up to date, in the directory where this test was built. The whole
-/// workspace is named, as in `cargo test --workspace`, so that every dependency keeps the features that it was built
-/// with.
-fn build(arguments: &[&str], kind: &str, name: &str) -> PathBuf {
-    let test = std::env::current_exe().expect("the running test has a path");
-    let profile_directory = test.ancestors().nth(2).expect("target/<profile>/deps/<test>");
+/// The directory with the programs. Cargo brings them up to date once, unless `EVENKEEL_PREBUILT` says that they are.
+fn built() -> &'static Path {
+    static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
+    DIRECTORY.get_or_init(|| {
+        let test = std::env::current_exe().expect("the running test has a path");
+        let directory = test.ancestors().nth(2).expect("target/<profile>/deps/<test>");
+        if std::env::var_os("EVENKEEL_PREBUILT").is_none() {
+            build(directory);
+        }
+        directory.to_owned()
+    })
+}
+
+/// Builds the program and the examples with the features of `cargo test --workspace`, after which it compiles nothing.
+fn build(profile_directory: &Path) {
     let target_directory = profile_directory.parent().expect("target/<profile>");
     let profile = match profile_directory.file_name().and_then(|name| name.to_str()) {
         // Tests run by the profile `test`, whose output stands in `debug`.
         Some("debug") => "test",
         Some(name) => name,
-        None => panic!("no profile in {}", test.display()),
+        None => panic!("no profile in {}", profile_directory.display()),
     };
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
@@ -59,23 +66,12 @@ fn build(arguments: &[&str], kind: &str, name: &str) -> PathBuf {
             command.env_remove(name);
         }
     }
-    let output = command
-        .args(arguments)
-        .args(["--message-format", "json-render-diagnostics", "--profile", profile, "--target-dir"])
+    let status = command
+        .args(["build", "--quiet", "--workspace", "--bin", "evenkeel", "--examples"])
+        .args(["--profile", profile, "--target-dir"])
         .arg(target_directory)
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))
-        .stderr(Stdio::inherit())
-        .output()
+        .status()
         .expect("cargo runs");
-    assert!(output.status.success(), "cargo build of {name} failed: {}", output.status);
-    String::from_utf8_lossy(&output.stdout)
-        .lines()
-        .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok())
-        .find_map(|message| {
-            let ours = message["target"]["kind"] == serde_json::json!([kind])
-                && message["target"]["name"] == name
-                && message["executable"].is_string();
-            ours.then(|| PathBuf::from(message["executable"].as_str().unwrap_or_default()))
-        })
-        .expect("cargo names the executable that it built")
+    assert!(status.success(), "cargo build failed: {status}");
 }

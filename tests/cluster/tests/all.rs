@@ -1,7 +1,6 @@
 //! All tests on a cluster in one program, so that some run while others wait.
 //!
-//! Those of `crash`, `failover`, `rolling_restart` and `tables` are programs of their own: they keep every core busy, or
-//! expect answers within seconds.
+//! Tests that need the machine to themselves are in `exclusive`.
 
 mod archive;
 mod archive_mount;

@@ -2,7 +2,7 @@
 //! Then the formats are adopted, and the former program leaves the disk alone; if both programs have the same log
 //! version, it still runs.
 //!
-//! `EVENKEEL_FORMER` names that program: `cargo xtask long upgrade` builds it. Without it nothing runs.
+//! `EVENKEEL_FORMER` names that program: `cargo xtask long upgrade` builds it.
 //! `EVENKEEL_MINUTES` says how long the cluster goes up and down; it does so once at least.
 
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
@@ -121,9 +121,8 @@ impl Upgraded {
 
 #[tokio::test]
 async fn a_cluster_goes_up_and_back_under_load_until_its_formats_are_adopted() {
-    let Some(former) = std::env::var_os("EVENKEEL_FORMER").map(PathBuf::from) else {
-        return eprintln!("not run: EVENKEEL_FORMER names no program of the release before");
-    };
+    let former = std::env::var_os("EVENKEEL_FORMER").map(PathBuf::from);
+    let former = former.expect("`cargo xtask long upgrade` sets EVENKEEL_FORMER");
     let minutes = std::env::var("EVENKEEL_MINUTES").map_or(0, |text| text.parse().expect("a number"));
     let (present, directory) = (binary::evenkeel(), data_directory());
     let cluster = Cluster::start(&former, directory.path(), |_| ()).await;

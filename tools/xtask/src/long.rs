@@ -135,11 +135,12 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
     };
     match arguments.part {
         Part::Crash => {
-            let line = "cargo test --release -p evenkeel-cluster-tests --test crash -- --nocapture";
+            let line =
+                "cargo test --release -p evenkeel-cluster-tests --test exclusive crash:: -- --nocapture";
             on_program(Call::new(line).with("EVENKEEL_LONG", 1))
         }
         Part::Limits => {
-            let line = "cargo test --workspace --test limits -- --nocapture";
+            let line = "cargo test --workspace --test exclusive limits:: -- --nocapture";
             on_program(Call::new(line).with("EVENKEEL_LONG", 1))
         }
         Part::Engine => {
@@ -175,7 +176,8 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
         Part::Chaos => {
             let both = Call::new("cargo build --release -p evenkeel -p evenkeel-cluster-tests");
             let call = Call::new("bash tests/cluster/chaos/run.sh").with("EVENKEEL_BINARY", binary);
-            let line = "cargo test --release -p evenkeel-cluster-tests --test failover -- --nocapture";
+            let line =
+                "cargo test --release -p evenkeel-cluster-tests --test exclusive failover:: -- --nocapture";
             let import = Call::new(line).with("EVENKEEL_LONG", 1).with("EVENKEEL_BINARY", binary);
             vec![both, import, arguments.configure(call)]
         }
@@ -239,7 +241,7 @@ mod tests {
         );
         assert_eq!(
             lines("crash --minutes 2")[1],
-            "EVENKEEL_LONG=1 EVENKEEL_BINARY=evenkeel EVENKEEL_MINUTES=2 cargo test --release -p evenkeel-cluster-tests --test crash -- --nocapture"
+            "EVENKEEL_LONG=1 EVENKEEL_BINARY=evenkeel EVENKEEL_MINUTES=2 cargo test --release -p evenkeel-cluster-tests --test exclusive crash:: -- --nocapture"
         );
         assert_eq!(
             lines("search --seeds 0..7"),

@@ -58,9 +58,6 @@ fn median(mut of: Vec<f64>) -> f64 {
 
 #[tokio::test]
 async fn an_archive_takes_little_processor_time_and_delays_nobody() {
-    if std::env::var_os("EVENKEEL_S3_PORT").is_none() {
-        return eprintln!("not run: it takes minutes, in which nothing else may run");
-    }
     let memory = tempfile::Builder::new().prefix("evenkeel-").tempdir_in("/dev/shm");
     let memory = memory.expect("the system keeps files in memory there");
     let directories = [data_directory(), data_directory()];

@@ -2,7 +2,7 @@
 //! second, a cluster that comes back when nothing is left of it, and what archiving costs.
 //!
 //! `EVENKEEL_S3_PORT` is the port of such a server on this machine, which has the bucket `evenkeel`; who asks it is in the
-//! usual variables. `cargo xtask long archive` starts one. Without it nothing runs. `EVENKEEL_MINUTES` says how long nodes
+//! usual variables. `cargo xtask long archive` starts one. `EVENKEEL_MINUTES` says how long nodes
 //! are killed.
 
 mod cost;
@@ -22,13 +22,10 @@ const SENT_EVERY: Duration = Duration::from_secs(5);
 const CUT_WITHIN: Duration = Duration::from_secs(180);
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Where the S3 server listens; nothing if there is none.
-fn server() -> Option<String> {
-    let port = std::env::var("EVENKEEL_S3_PORT").ok();
-    if port.is_none() {
-        eprintln!("not run: EVENKEEL_S3_PORT names no S3 server of this machine");
-    }
-    port.map(|port| format!("127.0.0.1:{port}"))
+/// The address of the S3 server.
+fn server() -> String {
+    let port = std::env::var("EVENKEEL_S3_PORT").expect("`cargo xtask long archive` sets EVENKEEL_S3_PORT");
+    format!("127.0.0.1:{port}")
 }
 
 /// Has a node keep its archive in a folder of the server at this address.

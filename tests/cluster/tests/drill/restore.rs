@@ -206,7 +206,7 @@ async fn interrupt(restore: &[&str], client: &Client) {
 
 #[tokio::test]
 async fn a_million_items_come_back_to_a_second_and_again_when_their_cluster_is_lost() {
-    let Some(server) = server() else { return };
+    let server = server();
     let change = |node: &mut toml::Table| archive_at(node, &server, "stock");
     let directory = data_directory();
     let data = directory.path();

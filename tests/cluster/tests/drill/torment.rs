@@ -33,7 +33,7 @@ async fn start_load(data: &str, lasts: Duration) -> Child {
 
 #[tokio::test]
 async fn an_archive_names_what_it_misses_when_nodes_are_killed_and_the_store_fails() {
-    let Some(server) = server() else { return };
+    let server = server();
     let minutes = std::env::var("EVENKEEL_MINUTES").map_or(MINUTES, |text| text.parse().expect("a number"));
     let lasts = Duration::from_secs(60 * minutes);
     let mut random = Random::from_environment();

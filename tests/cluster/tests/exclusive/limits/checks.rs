@@ -1,7 +1,7 @@
 //! Comparisons of a cluster with the model.
 
-use crate::api::{call, eventually, send};
-use crate::table::{Key, Table, key_attributes, keys_only};
+use super::api::{call, eventually, send};
+use super::table::{Key, Table, key_attributes, keys_only};
 use evenkeel_cluster_tests::data::typed;
 use evenkeel_cluster_tests::{Cluster, Http};
 use evenkeel_model::encode_item;

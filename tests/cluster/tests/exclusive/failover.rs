@@ -73,6 +73,7 @@ async fn verify(client: &Client, log: &Log) {
 
 #[tokio::test]
 async fn nodes_killed_in_turn_lose_nothing_and_writes_go_on() {
+    let _turn = crate::take_turn(module_path!()).await;
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start_with(data, &["--processes"]);
@@ -123,6 +124,7 @@ async fn follower_of_the_catalogue(dev: &Dev) -> u64 {
 
 #[tokio::test]
 async fn tables_come_and_go_while_a_node_is_stopped() {
+    let _turn = crate::take_turn(module_path!()).await;
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start_with(data, &["--processes"]);
@@ -149,6 +151,7 @@ fn line(number: u64) -> String {
 
 #[tokio::test]
 async fn an_import_passes_while_nodes_are_killed_and_come_back_in_turn() {
+    let _turn = crate::take_turn(module_path!()).await;
     let is_long = std::env::var_os("EVENKEEL_LONG").is_some_and(|value| value == "1");
     let step: u64 = if is_long { 40_000 } else { 4_000 };
     let directory = data_directory();
@@ -200,6 +203,7 @@ async fn an_import_passes_while_nodes_are_killed_and_come_back_in_turn() {
 
 #[tokio::test]
 async fn what_partition_commands_cannot_find_is_named() {
+    let _turn = crate::take_turn(module_path!()).await;
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let cases: [(&[&str], &str); 2] = [

@@ -13,6 +13,7 @@ const REQUESTS: u64 = 200;
 
 #[tokio::test]
 async fn a_rolling_restart_shows_applications_nothing_but_retries() {
+    let _turn = crate::take_turn(module_path!()).await;
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start_with(data, &["--processes"]);

@@ -15,6 +15,7 @@ fn is_long() -> bool {
 
 #[tokio::test]
 async fn kills_in_a_row_lose_nothing_that_was_acknowledged() {
+    let _turn = crate::take_turn(module_path!()).await;
     let mut random = Random::from_environment();
     let directory = data_directory();
     let mut writers = Writers::new(&mut random);
@@ -41,6 +42,7 @@ async fn kills_in_a_row_lose_nothing_that_was_acknowledged() {
 
 #[tokio::test]
 async fn an_imported_package_index_reads_back_equal_and_a_kill_loses_no_acknowledged_line() {
+    let _turn = crate::take_turn(module_path!()).await;
     let mut random = Random::from_environment();
     let stanzas = if is_long() { index::debian() } else { index::generated(4_000, &mut random) };
     index::import_and_kill(stanzas, &mut random).await;

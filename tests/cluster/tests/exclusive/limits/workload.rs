@@ -1,8 +1,8 @@
 //! Writes at the limits of the API. What is acknowledged goes into the model.
 
-use crate::api::send;
-use crate::table::{EXPIRES, Key, Table, index_sort_key, item, key_attributes, with};
-use crate::values::{Shape, item_json, value_json};
+use super::api::send;
+use super::table::{EXPIRES, Key, Table, index_sort_key, item, key_attributes, with};
+use super::values::{Shape, item_json, value_json};
 use evenkeel_cluster_tests::http::now_s;
 use evenkeel_cluster_tests::{Cluster, Random};
 use evenkeel_model::limits::{

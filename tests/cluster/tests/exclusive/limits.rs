@@ -167,6 +167,7 @@ async fn run(mut random: Random, is_long: bool) {
 
 #[tokio::test]
 async fn requests_at_the_limits_harm_nothing() {
+    let _turn = crate::take_turn(module_path!()).await;
     if std::env::var_os("EVENKEEL_LONG").is_none() {
         return run(Random::from_environment(), false).await;
     }

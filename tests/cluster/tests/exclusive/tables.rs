@@ -59,6 +59,7 @@ async fn delete_and_wait(http: &mut Http, table: &str) {
 
 #[tokio::test]
 async fn a_table_is_there_for_every_router_when_it_is_made_and_gone_when_it_is_deleted() {
+    let _turn = crate::take_turn(module_path!()).await;
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let other = Router::start(directory.path());
@@ -91,6 +92,7 @@ async fn a_table_is_there_for_every_router_when_it_is_made_and_gone_when_it_is_d
 
 #[tokio::test]
 async fn many_tables_are_made_used_and_deleted_at_the_same_time() {
+    let _turn = crate::take_turn(module_path!()).await;
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let mut suites = tokio::task::JoinSet::new();
@@ -111,6 +113,7 @@ async fn many_tables_are_made_used_and_deleted_at_the_same_time() {
 
 #[tokio::test]
 async fn partitions_know_the_throughput_of_their_table_also_after_a_restart() {
+    let _turn = crate::take_turn(module_path!()).await;
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let mut http = dev.http().await;

@@ -1,6 +1,6 @@
 //! The model of a table with the longest names and keys: its features, and what it must contain.
 
-use crate::values::{Shape, key_value};
+use super::values::{Shape, key_value};
 use evenkeel_model::limits::{
     ITEM_BYTES_MAX, KEY_ATTRIBUTE_NAME_BYTES_MAX, PARTITION_KEY_BYTES_MAX, SORT_KEY_BYTES_MAX,
     TABLE_NAME_BYTES_MAX,
