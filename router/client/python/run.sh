@@ -43,14 +43,15 @@ if ! python3 -c 'import ensurepip, venv' >/dev/null 2>&1; then
         not_run "python3-venv cannot be installed"
 fi
 python3 -m venv "$work/venv" || not_run "python3 -m venv failed"
-"$work/venv/bin/pip" install --quiet --disable-pip-version-check 'maturin>=1.9.4,<2' ||
-    not_run "maturin cannot be installed"
+"$work/venv/bin/pip" install --quiet --disable-pip-version-check -c "$root/.ci/requirements.txt" 'maturin>=1.9.4,<2' mypy ||
+    not_run "maturin and mypy cannot be installed"
 # The wheel is for this machine only, so nobody needs to check how old a system it would run on.
 CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}/python "$work/venv/bin/maturin" build --quiet --release \
     --compatibility linux --manifest-path "$here/Cargo.toml" --out "$work/wheels" ||
     not_run "the package cannot be built"
 "$work/venv/bin/pip" install --quiet --disable-pip-version-check --no-index "$work"/wheels/*.whl ||
     not_run "the package cannot be installed"
+(cd "$work" && venv/bin/python -m mypy.stubtest evenkeel)
 
 "$binary" dev --port 0 --data "$work/data" >"$work/said" 2>"$work/errors" &
 cluster=$!

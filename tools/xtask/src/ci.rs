@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::failure::Failure;
 use crate::run::{Call, Closing, TestCounts};
 use crate::workspace::Workspace;
-use crate::{deny, layers, package, tidy};
+use crate::{deny, layers, package, scripts, tidy};
 
 /// Commands that README.md promises to work.
 const TEST: &str = "cargo test --workspace";
@@ -29,22 +29,16 @@ type Step<'run> = (&'static str, Box<dyn FnOnce() -> Result<(), Failure> + 'run>
 /// Runs all steps.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let cargo = |line: &'static str| Box::new(move || Call::new(line).run(&workspace.root));
-    let document = || {
-        let call = Call::new("cargo doc --workspace --no-deps");
-        call.with("RUSTDOCFLAGS", "-Dwarnings").run(&workspace.root)
-    };
     let built = |line: &'static str| Box::new(move || run_built(workspace, &Call::new(line)));
     let demo = || run_built(workspace, &readme_command(workspace, DEMO)?);
     in_order(vec![
         ("fmt", cargo("cargo fmt --all --check")),
-        ("clippy", cargo("cargo clippy --workspace --all-targets -- -D warnings")),
-        // Clippy and tests see the program with features that only tests need. It must compile without them too.
-        ("program", cargo("cargo check")),
         ("layers", Box::new(|| layers::run(workspace))),
         ("deny", Box::new(|| deny::run(workspace))),
         ("tidy", Box::new(|| tidy::run(workspace))),
+        ("scripts", Box::new(|| scripts::run(workspace))),
+        ("clippy", cargo("cargo clippy --workspace --all-targets -- -D warnings")),
         ("test", Box::new(|| test(workspace, arguments))),
-        ("doc", Box::new(document)),
         ("bench", built("cargo run --release -- bench quick --check")),
         ("needs", Box::new(|| package::check_libraries(workspace))),
         ("engine", built("cargo run --release -- bench engine --quick --check")),
@@ -77,10 +71,37 @@ fn in_order(steps: Vec<Step<'_>>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The compiler passes that run during the tests, most of which wait rather than compute. At the lowest priority they
+/// only take idle CPU time.
+fn background_checks(workspace: &Workspace) -> Result<(), Failure> {
+    let cargo = |line: &str| Call::new(&format!("nice -n 19 cargo {line}"));
+    // The program must also compile without the features that only tests enable. With xtask, serde keeps the features
+    // it had under clippy, so third-party crates are not checked again.
+    cargo("check -p evenkeel -p xtask").run(&workspace.root)?;
+    cargo("doc --workspace --no-deps").with("RUSTDOCFLAGS", "-Dwarnings").run(&workspace.root)?;
+    let target = workspace.metadata()?.target_directory;
+    for directory in ["router/client/python", "tests/fuzz"] {
+        let check = format!("check --locked --no-default-features --manifest-path {directory}/Cargo.toml");
+        cargo(&check).with("CARGO_TARGET_DIR", &target).run(&workspace.root)?;
+    }
+    Ok(())
+}
+
 fn test(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
-    let (counts, outcome) = readme_command(workspace, TEST)?.run_counted(&workspace.root, Closing::Cargo);
-    println!("{counts}");
-    outcome?;
+    // This builds the program too, so the cluster tests need not run cargo, whose lock the background checks hold.
+    let call = readme_command(workspace, TEST)?.with("EVENKEEL_PREBUILT", 1);
+    println!("$ {}", call.line());
+    let mut counts = TestCounts::default();
+    std::thread::scope(|scope| {
+        let mut background = None;
+        let outcome = call.pass_on(&workspace.root, &mut std::io::stdout(), |line| {
+            // Standard output stays empty until the build is done.
+            background.get_or_insert_with(|| scope.spawn(|| background_checks(workspace)));
+            counts.add_line(line, Closing::Cargo);
+        });
+        println!("{counts}");
+        outcome.and(background.map_or(Ok(()), |checks| checks.join().expect("checks do not panic")))
+    })?;
     if counts == TestCounts::default() {
         return Err(Failure::not_run(TEST, "it ran no test"));
     }

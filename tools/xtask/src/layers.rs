@@ -7,6 +7,8 @@ mod check;
 mod graph;
 mod rules;
 
+pub use rules::RULES;
+
 use std::collections::BTreeSet;
 
 use crate::failure::Failure;
@@ -20,17 +22,17 @@ pub fn third_party(workspace: &Workspace, package: &str) -> Result<BTreeSet<Stri
 /// Prints each violation; fails when there is one.
 pub fn run(workspace: &Workspace) -> Result<(), Failure> {
     let graph = graph::load(workspace)?;
-    let violations = check::check(&graph, &rules::RULES);
+    let violations = check::check(&graph, &RULES);
     for violation in &violations {
         println!("layers: {violation}");
     }
-    let crates = check::third_party(&graph, rules::RULES.budget.package).len();
+    let crates = check::third_party(&graph, RULES.budget.package).len();
     println!(
         "layers: {} members; {} third-party crates under `{}`, limit {}",
         graph.members.len(),
         crates,
-        rules::RULES.budget.package,
-        rules::RULES.budget.third_party_crates_max,
+        RULES.budget.package,
+        RULES.budget.third_party_crates_max,
     );
     match violations.len() {
         0 => Ok(()),

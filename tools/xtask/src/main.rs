@@ -9,7 +9,9 @@ mod layers;
 mod long;
 mod package;
 mod run;
+mod scripts;
 mod source;
+mod test;
 mod tidy;
 mod workspace;
 
@@ -42,6 +44,10 @@ enum Command {
     Deny,
     /// Check module docs, lengths, leftovers
     Tidy,
+    /// Lint Python and shell scripts
+    Scripts,
+    /// Build and run the tests of one crate
+    Test(test::Arguments),
     /// Build the Debian package
     Package,
     /// Run a part of the long checks
@@ -67,6 +73,8 @@ fn run(line: CommandLine) -> Result<(), Failure> {
         Command::Layers => layers::run(&workspace),
         Command::Deny => deny::run(&workspace),
         Command::Tidy => tidy::run(&workspace),
+        Command::Scripts => scripts::run(&workspace),
+        Command::Test(arguments) => test::run(&workspace, arguments),
         Command::Package => package::run(&workspace),
         Command::Long(arguments) => long::run(&workspace, arguments),
     }

@@ -95,7 +95,8 @@ impl Call {
         (counts, outcome)
     }
 
-    fn pass_on(
+    /// Runs to the end; copies standard output to `sink` and shows each line to `see`.
+    pub fn pass_on(
         &self,
         directory: &Path,
         sink: &mut impl Write,

@@ -5,6 +5,7 @@
 //! past the hard limits fail.
 
 use std::ops::Range;
+use std::path::Path;
 
 use crate::failure::Failure;
 use crate::source;
@@ -63,6 +64,12 @@ enum What {
     MachinePath(&'static str),
     #[error("`{0}` is a package registry: leave it to the client's configuration")]
     RegistryHost(&'static str),
+    #[error(
+        "`#[path]` and `include!` may only name a file of the same crate, without `..`: use a dependency"
+    )]
+    ForeignSource,
+    #[error("this example is never tested: mark it `text`, or remove `doctest = false` from the manifest")]
+    UntestedExample,
 }
 
 impl Finding {
@@ -75,14 +82,27 @@ impl Finding {
 pub fn run(workspace: &Workspace) -> Result<(), Failure> {
     let mut violations = 0;
     let (mut rust_files, mut rust_lines) = (0, 0);
-    for path in workspace.files()? {
-        let bytes = std::fs::read(workspace.root.join(&path)).map_err(Failure::file(&path))?;
+    let files = workspace.files()?;
+    let crates: Vec<&Path> =
+        files.iter().filter_map(|path| path.strip_suffix("Cargo.toml")).map(Path::new).collect();
+    for path in &files {
+        let bytes = std::fs::read(workspace.root.join(path)).map_err(Failure::file(path))?;
         let Ok(text) = String::from_utf8(bytes) else { continue };
+        let mut findings = examine(path, &text);
         if path.ends_with(".rs") {
+            let mut add = |line, what| findings.push(Finding { path: path.clone(), line, what });
+            foreign_sources(path.as_ref(), &text, &crates)
+                .into_iter()
+                .for_each(|line| add(line, What::ForeignSource));
+            if let (Some(line), Some(root)) = (first_doctest(&text), crate_of(path.as_ref(), &crates))
+                && workspace.read(&root.join("Cargo.toml").to_string_lossy())?.contains("doctest = false")
+            {
+                add(line, What::UntestedExample);
+            }
             rust_files += 1;
             rust_lines += text.lines().count();
         }
-        for finding in examine(&path, &text) {
+        for finding in findings {
             let note = if finding.fails() { "" } else { "note: " };
             println!("tidy: {note}{}:{}: {}", finding.path, finding.line, finding.what);
             violations += usize::from(finding.fails());
@@ -132,6 +152,43 @@ fn examine(path: &str, text: &str) -> Vec<Finding> {
         }
     }
     found
+}
+
+fn crate_of<'a>(file: &'a Path, crates: &[&Path]) -> Option<&'a Path> {
+    file.ancestors().find(|directory| crates.contains(directory))
+}
+
+/// The lines whose `#[path]` or `include!` may compile a file of another crate, unseen by the layer check.
+fn foreign_sources(file: &Path, text: &str, crates: &[&Path]) -> Vec<usize> {
+    if !text.contains("path =") && !text.contains("include!") {
+        return Vec::new();
+    }
+    let masked = source::mask(text);
+    let in_attribute = |at: usize| masked[..at].rfind("#[") > masked[..at].rfind(']');
+    let paths = masked.match_indices("path =").filter(|(at, _)| in_attribute(*at));
+    let is_own = |rest: &str| {
+        let literal = rest.trim_start_matches(['(', ' ', '\n']).strip_prefix('"');
+        literal.and_then(|rest| rest.split('"').next()).is_some_and(|name| {
+            !name.contains("..") && crate_of(&file.with_file_name(name), crates) == crate_of(file, crates)
+        })
+    };
+    let uses = paths.chain(masked.match_indices("include!"));
+    uses.filter(|(at, word)| !is_own(&text[at + word.len()..]))
+        .map(|(at, _)| source::line_of(text, at))
+        .collect()
+}
+
+/// The line of the first Rust example in a doc comment.
+fn first_doctest(text: &str) -> Option<usize> {
+    let fences = text
+        .lines()
+        .map(str::trim)
+        .zip(1..)
+        .filter(|(line, _)| line.starts_with("/// ```") || line.starts_with("//! ```"));
+    let is_rust = |line: &str| {
+        ["`", "rust", "no_run", "should_panic", "compile_fail"].iter().any(|end| line.ends_with(end))
+    };
+    fences.step_by(2).find(|(line, _)| is_rust(line)).map(|(_, number)| number)
 }
 
 /// Whether the path at `offset` is absolute, and not the middle of a relative one or of a URL.
@@ -237,6 +294,25 @@ mod tests {
         assert_eq!(said("a.rs", &function(70)), Vec::<String>::new());
         assert_eq!(said("a.rs", &function(71)), ["2: fn f has 71 lines, limit 70"]);
         assert_eq!(said("a.rs", &function(121)), ["2: fn f has 121 lines, hard limit 120"]);
+    }
+
+    #[test]
+    fn source_files_of_other_crates_are_found() {
+        let found = |text| foreign_sources(Path::new("a/lib.rs"), text, &["a", "a/inner"].map(Path::new));
+        for text in [
+            "#[path = \"../b/c.rs\"]",
+            "#[cfg_attr(test, path = \"inner/c.rs\")]",
+            "include!(\"/b/c.rs\");",
+            "include!(concat!(ROOT, \"c.rs\"));",
+        ] {
+            assert_eq!(found(text), [1], "{text}");
+        }
+        assert!(found("// é\n#[path = \"c.rs\"] let path = \"..\"; // include!(\"../c.rs\")").is_empty());
+    }
+
+    #[test]
+    fn only_rust_examples_are_doctests() {
+        assert_eq!(first_doctest("//! ```text\n//! ```\n/// ```\n/// ```\n"), Some(3));
     }
 
     #[test]
