@@ -110,9 +110,8 @@ impl Target<'_> {
 
 #[tokio::test]
 async fn everything_advertised_restores_after_the_cluster_is_destroyed() {
-    let Ok(faketime) = std::env::var("EVENKEEL_FAKETIME") else {
-        return eprintln!("not run: EVENKEEL_FAKETIME does not name libfaketime");
-    };
+    let faketime =
+        std::env::var("EVENKEEL_FAKETIME").expect("`cargo xtask long archive` sets EVENKEEL_FAKETIME");
     let minutes = std::env::var("EVENKEEL_MINUTES").map_or(MINUTES, |text| text.parse().expect("a number"));
     let (mut random, store, old, new) =
         (Random::from_environment(), data_directory(), data_directory(), data_directory());
