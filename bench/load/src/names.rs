@@ -196,13 +196,13 @@ mod tests {
         let keys = |text: &str| text.parse::<Keys>().unwrap_err();
         let sizes = |text: &str| text.parse::<Sizes>().unwrap_err();
         for (refused, reason) in [
-            (workload("ycsb-z"), "there are ycsb-a, ycsb-b"),
+            (workload("ycsb-z"), "use ycsb-a, ycsb-b"),
             (workload("get=90,put"), "\"put\" has no weight"),
-            (workload("get=90,gets=1"), "no operation \"gets\""),
+            (workload("get=90,gets=1"), "unknown operation \"gets\""),
             (workload("get=90,get=1"), "get has two weights"),
             (workload("get=-1"), "not an integer"),
             (workload("get=0"), "all weights are 0"),
-            (keys("zipf"), "there are uniform, zipfian"),
+            (keys("zipf"), "available: uniform, zipfian"),
             (keys("zipfian:1"), "between 0 and 1"),
             (keys("hot:20"), "on 20 % of the items"),
             (keys("hot:0:80"), "not a percentage"),

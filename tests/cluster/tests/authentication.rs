@@ -135,5 +135,5 @@ fn what_is_wrong_with_users_and_key_files_is_told() {
         Ok(dev) => dev.stop().said,
         Err(exit) => exit.said,
     };
-    assert!(said.contains("sealed with another key file"), "{said}");
+    assert!(said.contains("encrypted with another key file"), "{said}");
 }

@@ -91,7 +91,7 @@ async fn scrape(place: &str, settings: &AlarmsSection) -> Result<Samples, String
         (status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), said) => {
             let refusal = web::refusal(status, &said);
             Err(format!(
-                "{refusal}; `alarms.pass_file` must name a file with `name:password` of a user with read \
+                "{refusal}; `alarms.password_file` must name a file with `name:password` of a user with read \
                  permission on all tables"
             ))
         }
@@ -176,7 +176,7 @@ mod tests {
         let place = listener.local_addr().unwrap().to_string();
         let settings = AlarmsSection { watch: vec![place.clone()], ..AlarmsSection::default() };
         let refused = format!(
-            "cannot scrape metrics from {place}: HTTP status 401 Unauthorized: who are you?; `alarms.pass_file` must name \
+            "cannot scrape metrics from {place}: HTTP status 401 Unauthorized: who are you?; `alarms.password_file` must name \
              a file with `name:password` of a user with read permission on all tables"
         );
         let mut watched = Watched::default();

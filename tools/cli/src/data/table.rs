@@ -299,7 +299,7 @@ mod tests {
              items          2\n\
              size           3.0 MiB\n\
              billing        on demand\n\
-             made           5 min ago\n"
+             created        5 min ago\n"
         );
         row.deletion_protection = true;
         row.tags.insert("team".to_owned(), "sea".to_owned());
