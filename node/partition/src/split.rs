@@ -18,11 +18,9 @@ pub(crate) mod parent;
 
 use crate::format::bytes::{Reader, Writer};
 use crate::format::membership::{Charter, Membership};
-use crate::format::note::Note;
 use crate::shard::recovery::parse_row;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, MemberId, PartitionId, encode_item};
-use evenkeel_storage::{Entry, NoteBytes};
 
 /// What such an entry says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,12 +42,6 @@ pub(crate) struct Half {
 /// The row of a partition, from the description that its shard keeps; nothing if that cannot be read.
 pub fn row_of(meta: &[u8]) -> Option<PartitionRow> {
     parse_row(&Charter::decode(meta)?.row).ok()
-}
-
-/// The rows of the halves, the left one first, if this note of an entry ends a log. `has_kind` is that of the entry.
-pub fn halves_of(has_kind: bool, note: &[u8]) -> Option<[PartitionRow; 2]> {
-    let entry = Entry { note: NoteBytes::from_slice(note), has_kind, lasting: true, ..Entry::default() };
-    Some(Note::split(&entry)?.halves.map(|half| half.row))
 }
 
 impl From<PartitionRow> for Half {

@@ -17,7 +17,6 @@ use crate::format::note::Note;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::duties::Role;
 use evenkeel_model::{ItemView, Timestamp};
-use evenkeel_storage::{Entry, NoteBytes};
 use std::rc::Rc;
 
 const VERSION: u8 = 1;
@@ -48,16 +47,6 @@ pub(crate) struct KnownTable {
     pub row: TableRow,
     /// The row as it is stored.
     pub stored: Vec<u8>,
-}
-
-/// When that was decided what an entry commits, if it changes what transactions have prepared; 0 if it commits nothing.
-/// `has_kind` is that of the entry, whose note this is.
-pub fn decided_in(has_kind: bool, note: &[u8]) -> Option<Timestamp> {
-    let entry = Entry { note: NoteBytes::from_slice(note), has_kind, lasting: true, ..Entry::default() };
-    match Note::of(&entry) {
-        Ok(Some(Note::Standing(standing))) => Some(standing.decided),
-        _ => None,
-    }
 }
 
 impl KnownTable {
@@ -172,8 +161,8 @@ pub(crate) mod tests {
         let note = Note::Standing(Standing { decided: Timestamp(9), ..standing });
         kept.pass(&note);
         assert_eq!(kept.standing, standing, "when something was decided is said of one entry");
-        assert_eq!(decided_in(true, &note.entry().note), Some(Timestamp(9)));
-        assert_eq!(decided_in(true, &Note::Mark.entry().note), None);
+        assert_eq!(crate::decided_in(true, &note.entry().note), Some(Timestamp(9)));
+        assert_eq!(crate::decided_in(true, &Note::Mark.entry().note), None);
         assert_eq!(kept.for_half().standing, Standing { prepared: 0, ..standing });
         kept.pass(&Note::Standing(Standing::default()));
         assert_eq!(kept, Kept { table: Some(table(5)), standing: Standing::default() });
