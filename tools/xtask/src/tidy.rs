@@ -70,6 +70,8 @@ enum What {
     ForeignSource,
     #[error("this example is never tested: mark it `text`, or remove `doctest = false` from the manifest")]
     UntestedExample,
+    #[error("a test that cannot run must fail: panic, and move it to a `test = false` target")]
+    SkippedTest,
 }
 
 impl Finding {
@@ -147,6 +149,9 @@ fn examine(path: &str, text: &str) -> Vec<Finding> {
                 add(source::line_of(&masked, offset), What::Leftover(leftover));
             }
         }
+        for (offset, _) in text.match_indices("println!(\"not run") {
+            add(source::line_of(text, offset), What::SkippedTest);
+        }
         if !is_test_file(path) {
             lengths(&masked, &mut add);
         }
@@ -164,7 +169,10 @@ fn foreign_sources(file: &Path, text: &str, crates: &[&Path]) -> Vec<usize> {
         return Vec::new();
     }
     let masked = source::mask(text);
-    let in_attribute = |at: usize| masked[..at].rfind("#[") > masked[..at].rfind(']');
+    let in_attribute = |at: usize| {
+        let before = &masked[..at];
+        before.ends_with("#[") || before.rfind("#[cfg_attr") > before.rfind(']')
+    };
     let paths = masked.match_indices("path =").filter(|(at, _)| in_attribute(*at));
     let is_own = |rest: &str| {
         let literal = rest.trim_start_matches(['(', ' ', '\n']).strip_prefix('"');
@@ -307,7 +315,7 @@ mod tests {
         ] {
             assert_eq!(found(text), [1], "{text}");
         }
-        assert!(found("// é\n#[path = \"c.rs\"] let path = \"..\"; // include!(\"../c.rs\")").is_empty());
+        assert!(found("// é\n#[path = \"c.rs\"] #[error(path = a)] // include!(\"../c.rs\")").is_empty());
     }
 
     #[test]
