@@ -1,11 +1,10 @@
 //! Contacts each node directly. Only the handshake is used, so this needs no quorum and works with every release.
 
-use crate::abreast::all;
+use crate::Error;
 use crate::client::dialer;
 use crate::config::ClientConfig;
-use crate::error::Error;
-use crate::router_seed;
-use evenkeel_caller::Target;
+use crate::routing::router_seed;
+use evenkeel_caller::{Target, join_all};
 use evenkeel_model::{NodeId, ShardId};
 use std::collections::BTreeMap;
 
@@ -39,7 +38,7 @@ pub async fn probe(config: &ClientConfig) -> Result<Vec<ProbedNode>, Error> {
     }
     let address_of = |node: &_| Target::of(node, ShardId(0)).map(|target| target.address.to_string());
     while !pending.is_empty() {
-        let results = all(pending.iter().map(|address| dialer.dial(address)).collect()).await;
+        let results = join_all(pending.iter().map(|address| dialer.dial(address)).collect()).await;
         for (address, result) in pending.into_iter().zip(results) {
             match result {
                 Ok(connection) => drop(greetings.insert(address, connection.greeting().clone())),
