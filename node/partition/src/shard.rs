@@ -176,11 +176,6 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.scrub_counts()
     }
 
-    /// How often a page was not what it should be, since the start. Above 0 the disk cannot be trusted.
-    pub fn corrupt_pages(&self) -> u64 {
-        self.core.engine.pages().cache_counts().corrupt_pages
-    }
-
     /// How often the clock of the leases was found to have missed time.
     pub fn pause_count(&self) -> u64 {
         self.core.hub.pauses.get()
