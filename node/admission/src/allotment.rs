@@ -111,6 +111,7 @@ impl Allotment {
     /// Takes a load although the allotment is used up, if there is room.
     fn burst(&mut self, load: Units, room: Room) -> bool {
         let debt = -self.allotted.level();
+        assert!(debt >= Units::ZERO, "burst capacity is used only after the allocated capacity");
         let may = match room {
             Room::Plenty => true,
             Room::Scarce => self.savings > debt,

@@ -112,6 +112,7 @@ impl Heat {
         if self.until > Units::ZERO {
             return;
         }
+        assert!(self.step >= STEP_MIN, "the sampling interval has a lower bound");
         let whole = -self.until.0 / self.step.0;
         self.until.0 += whole * self.step.0;
         let mut steps = u32::try_from(whole).unwrap_or(u32::MAX);
@@ -122,6 +123,7 @@ impl Heat {
         if self.samples.len() == SAMPLES_MAX {
             self.thin_out();
         }
+        assert!(steps > 0 && self.samples.len() < SAMPLES_MAX, "a sample has weight and fits the buffer");
         self.samples.push(Sample::new(key, steps));
     }
 

@@ -201,9 +201,11 @@ impl Pocket {
 
     /// Takes newer settings. A share grows or shrinks with its limit.
     fn renew(&mut self, settings: &PartitionSettings, now_us: u64) {
+        assert!(settings.version > self.version, "settings never go back");
         let (before, limit) = (self.limit, limits(settings));
         for way in Way::ALL {
             let allowance = &mut self.ways[way as usize];
+            assert_eq!(allowance.is_some(), way.rate(before).is_some(), "every limit has a token bucket");
             match (allowance.as_mut(), way.rate(before), way.rate(limit)) {
                 (Some(_), Some(before), Some(limit)) if before == limit => {}
                 (Some(allowance), Some(before), Some(limit)) => {

@@ -43,6 +43,7 @@ impl Lateness {
         let span_us = now_us.saturating_sub(self.noted_us) as f64;
         let weight = (span_us / AVERAGED_OVER_US).min(1.0);
         self.average_us += (late_us.min(LATE_US_MAX) as f64 - self.average_us) * weight;
+        assert!(self.average_us >= 0.0, "the average delay is a non-negative number");
         self.noted_us = now_us;
     }
 

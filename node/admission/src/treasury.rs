@@ -185,6 +185,7 @@ fn fair(total: Units, mut everyone: Vec<Units>, own: Units) -> Units {
             return Units(own.0.min(part));
         }
         rest -= wanted.0;
+        assert!(rest >= 0, "no more than the total is shared out");
     }
     own + Units(rest / count(everyone.len()))
 }

@@ -29,7 +29,7 @@ const OVER_NS: u64 = 30_000_000_000;
 
 /// What a core keeps in memory of a partition that is written to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Keeps {
+pub enum Keeps {
     /// Records: it leads, so it will send them.
     Records,
     /// Only which entries there are: others will send them, unless they are lost.
@@ -40,13 +40,15 @@ pub(crate) enum Keeps {
 
 /// What a core knows of a partition in whose log there is something new.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct About {
+pub struct About {
+    /// What the collector keeps of it.
     pub keeps: Keeps,
+    /// Its table, if known.
     pub table: Option<TableId>,
 }
 
 /// Follows the log of a core.
-pub(crate) struct Collector<R> {
+pub struct Collector<R> {
     runtime: R,
     /// How long a partition's entries may wait.
     every_ns: u64,
@@ -306,7 +308,9 @@ impl<R: Runtime> Collector<R> {
         let all = self.over.iter_mut().chain(self.open.values_mut());
         all.filter(|stretch| longest.contains(&stretch.partition)).for_each(Stretch::forget);
     }
-}
 
-#[cfg(test)]
-mod tests;
+    /// The run of entries to which a partition's next record is added.
+    pub fn current(&self, id: PartitionId) -> Option<&Stretch> {
+        self.open.get(&id)
+    }
+}

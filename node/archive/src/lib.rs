@@ -36,3 +36,10 @@ pub use evenkeel_archive_format::*;
 pub use referee::ArchiveReferee;
 pub use runner::Runner;
 pub use watermark::{Watermark, Watermarks};
+
+/// Internals that `tests/node` checks against a real engine.
+#[doc(hidden)]
+pub mod testing {
+    pub use crate::collector::{About, Collector, Keeps};
+    pub use crate::stretch::{Behind, Stretch};
+}

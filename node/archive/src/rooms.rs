@@ -5,7 +5,7 @@
 const ROOM_BYTES_MIN: usize = 64 * 1024;
 
 /// Empty pieces of memory.
-pub(crate) struct Rooms {
+pub struct Rooms {
     /// The smallest one first.
     spare: Vec<Vec<u8>>,
     /// How much more may be kept.

@@ -34,7 +34,7 @@ struct Mark {
 
 /// Consecutive entries of one partition.
 #[derive(Debug)]
-pub(crate) struct Stretch {
+pub struct Stretch {
     /// Which partition.
     pub partition: PartitionId,
     /// Its life.
@@ -71,7 +71,7 @@ pub(crate) struct Stretch {
 
 /// What a stretch has behind a place.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Behind<'a> {
+pub enum Behind<'a> {
     /// No chosen entry.
     Nothing,
     /// These records.

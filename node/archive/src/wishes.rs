@@ -113,7 +113,9 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 Some((_, words)) => {
                     format!("partition {} is waiting for its archive: {words}", order.partition)
                 }
-                None if self.wishes.end_of(order).is_none() && !partition.open_transactions().is_empty() => {
+                None if self.wishes.end_of(order).is_none()
+                    && !partition.transactions().open_transactions().is_empty() =>
+                {
                     format!("partition {} is waiting for an open transaction", order.partition)
                 }
                 None => format!("partition {} is being uploaded to the archive", order.partition),

@@ -26,6 +26,7 @@ impl<'a> Behind<'a> {
     /// It lacks so many bytes of changes, of which the oldest was made so long ago.
     pub fn tell(&self, unsent_bytes: u64, lag_ms: u64) {
         let all = &self.counts.unsent_bytes;
+        assert!(all.get() >= self.unsent_bytes.get(), "the core's total includes every index");
         all.set(all.get() - self.unsent_bytes.replace(unsent_bytes) + unsent_bytes);
         if lag_ms > self.counts.lag_ms.get() || self.last.0.get() == Some(self.who) {
             self.counts.lag_ms.set(lag_ms);

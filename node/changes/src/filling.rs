@@ -26,7 +26,7 @@ pub(crate) async fn fill<D: Disk, R: Runtime, W: Way>(
     for mut walk in walks {
         let mut pause = Pause::new(partition, Job::Backfill);
         loop {
-            let walked = match partition.walk(reign, &walk, ROWS_AT_ONCE).await {
+            let walked = match partition.changelog().walk(reign, &walk, ROWS_AT_ONCE).await {
                 Ok(walked) => walked,
                 Err(error) => {
                     pause.wait(&shared.runtime, error).await;
@@ -46,6 +46,7 @@ pub(crate) async fn fill<D: Disk, R: Runtime, W: Way>(
             if is_for_index {
                 until(|| progress.of(walk.index).is_some_and(|upto| upto >= walked.slot)).await;
             }
+            assert!(next > walk.from, "a backfill advances");
             walk.from = next;
         }
     }
@@ -60,7 +61,7 @@ async fn note<D: Disk, R: Runtime>(
 ) -> Result<(), WriteError> {
     // What the walk has found for the index is not behind this slot.
     let found = partition.applied().max(Slot(1));
-    let change = partition.change_head(reign, |head| match next {
+    let change = partition.changelog().change_head(reign, |head| match next {
         Some(next) => {
             let walks = head.walks.iter_mut().filter(|walk| walk.index == index);
             walks.for_each(|walk| walk.from = next.to_vec());

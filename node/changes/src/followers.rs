@@ -115,7 +115,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
         self.reach(upto);
         loop {
             self.partition.until_changed(upto).await;
-            if self.partition.feed_end() <= upto {
+            if self.partition.changelog().feed_end() <= upto {
                 // Nothing that was applied since then is a change.
                 upto = self.partition.applied();
                 self.reach(upto);
@@ -162,7 +162,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
         self.progress.reach(self.index.table, upto);
         let errs = self.shared.runtime.errs(mistakes::FILLED_TOO_SOON);
         let told = if errs { upto.max(self.partition.applied()) } else { upto };
-        self.partition.note_sent(self.index.table, told, 0);
+        self.partition.changelog().note_sent(self.index.table, told, 0);
         self.behind.tell(0, 0);
     }
 
@@ -170,11 +170,12 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
     async fn send_next(&self, shape: &Shape<'_>, upto: Slot) -> Result<Slot, Untaken> {
         let share = self.shared.pages.begin();
         let from = Turn::first_of(upto.next());
-        let page = self.partition.changes(from, CHANGES_AT_ONCE, share.bytes_max).await;
+        let page = self.partition.changelog().changes(from, CHANGES_AT_ONCE, share.bytes_max).await;
         let page = page.map_err(|error| Untaken::Later(error.to_string()))?;
         if page.rows.is_empty() {
             return Ok(page.applied);
         }
+        assert!(page.applied > upto, "a page of changes ends after the cursor");
         self.tell_behind(upto, &page);
         let changes = page.rows.iter().map(|(turn, image)| Some((*turn, Change::parse(image)?.1)));
         let changes: Option<Vec<(Turn, Change<'_>)>> = changes.collect();
@@ -199,16 +200,16 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
         let refills: Vec<Turn> = refills.collect();
         if self.table.duties.stream.is_some() && !refills.is_empty() {
             // If this fails, they go with the records of the stream.
-            let _ = self.partition.trim(self.reign, refills).await;
+            let _ = self.partition.changelog().trim(self.reign, refills).await;
         }
     }
 
     /// Says how far the index is behind, now that a page of changes is read which it lacks.
     fn tell_behind(&self, upto: Slot, page: &ChangePage) {
         let page_bytes: u64 = page.rows.iter().map(|(_, image)| image.len() as u64).sum();
-        self.partition.note_sent(self.index.table, upto, page_bytes);
+        self.partition.changelog().note_sent(self.index.table, upto, page_bytes);
         // What follows is not read yet. It is probably like this page.
-        let behind_page = self.partition.feed_end().0.saturating_sub(page.applied.0);
+        let behind_page = self.partition.changelog().feed_end().0.saturating_sub(page.applied.0);
         let unsent_bytes = page_bytes + page_bytes / (page.applied.0 - upto.0) * behind_page;
         let oldest = page.rows.first().and_then(|(_, image)| StoredHeader::read(image).ok());
         let made_ns = oldest.map_or(u64::MAX, |header| header.timestamp.0);
@@ -264,6 +265,8 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
     async fn ask(&self, group: Group<'_>) -> Result<(), Untaken> {
         let Group { at, after, upto, rows } = group;
         let (partition, generation, count) = (at.word.partition, at.word.generation, rows.len() as u64);
+        assert!(after < upto, "a batch advances the cursor");
+        assert!(rows.is_sorted_by(|one, next| one.key < next.key), "a batch has each key once");
         let batch = TakeChanges { partition, generation, feed: self.feed, after, upto, rows };
         match self.shared.routes.ask_at(self.named(), &at, Asked::Take(batch)).await {
             Told::Taken(has) => {

@@ -50,11 +50,11 @@ pub async fn recover<D: Disk, R: Runtime, W: Way>(
 ) {
     let retry = partition.health().retry(Job::Transaction, partition.row().id);
     let abandoned = || {
-        let open = partition.open_transactions().into_iter();
+        let open = partition.transactions().open_transactions().into_iter();
         open.filter(|(_, known_ns)| u128::from(*known_ns) >= ABANDONED_AFTER.as_nanos())
     };
     while partition.reign() == Some(reign) {
-        let read = partition.until_abandoned(ABANDONED_AFTER).await;
+        let read = partition.transactions().until_abandoned(ABANDONED_AFTER).await;
         partition.health().record(Job::Transaction, partition.row().id, &read);
         runtime.sleep(Duration::from_millis(PAUSE_MS + runtime.random() % PAUSE_MS)).await;
         let settling = abandoned().map(|(transaction, _)| async move {
@@ -76,7 +76,11 @@ async fn settle_here<D: Disk, R: Runtime, W: Way>(
     let commits = settle(routes, transaction, runtime).await.map_err(|unsettled| unsettled.to_string())?;
     if !commits {
         // There may be no row that names this partition.
-        partition.finish(transaction, false, Timestamp(0)).await.map_err(|error| error.to_string())?;
+        partition
+            .transactions()
+            .finish(transaction, false, Timestamp(0))
+            .await
+            .map_err(|error| error.to_string())?;
     }
     Ok(())
 }

@@ -187,7 +187,8 @@ pub async fn tend<D: Disk, R: Runtime, W: Way>(
         let (shared, under_way) = (Rc::clone(&shared), Rc::clone(&under_way));
         runtime.spawn(evenkeel_partition::attributed(partition.row().id, async move {
             see_to(&partition, reign, version, &shared).await;
-            under_way.borrow_mut().remove(&errand);
+            let was_running = under_way.borrow_mut().remove(&errand);
+            assert!(was_running, "one worker runs per leader term and table version");
         }));
     }
 }

@@ -60,7 +60,9 @@ pub async fn take_changes_in<D: Disk, R: Runtime>(
 ) -> Result<ChangesTaken, WriteError> {
     let rows = asked.rows.iter().map(|row| (&*row.key, row.item.as_deref())).collect();
     let (feed, after, upto) = (asked.feed.into(), (&asked.after).into(), (&asked.upto).into());
-    Ok(ChangesTaken { upto: partition.take_changes(&Batch { feed, after, upto, rows }).await? })
+    Ok(ChangesTaken {
+        upto: partition.index_writer().take_changes(&Batch { feed, after, upto, rows }).await?,
+    })
 }
 
 /// Reads records of a stream from the partition that has the feed, or from the left half of it.
@@ -83,11 +85,15 @@ pub async fn read_changes<D: Disk, R: Runtime>(
     }
     let records_max = (asked.records_max as usize).min(RECORDS_MAX);
     let bytes_max = (asked.bytes_max as usize).min(RECORDS_BYTES_MAX);
-    let page = partition.changes(asked.from, records_max, bytes_max).await?;
+    let page = partition.changelog().changes(asked.from, records_max, bytes_max).await?;
     let (next, records) = records_of(asked, &page, records_max);
     let row =
         |(turn, image): &Record| (partition.margin().key(Aside::Change, &turn.to_bytes()), image.clone());
-    Ok(Records { next, oldest: partition.records_begin(), rows: records.into_iter().map(row).collect() })
+    Ok(Records {
+        next,
+        oldest: partition.changelog().records_begin(),
+        rows: records.into_iter().map(row).collect(),
+    })
 }
 
 /// The place of a change, and its stored form.

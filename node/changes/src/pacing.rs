@@ -90,6 +90,7 @@ impl Pages {
 
 impl Drop for PageShare<'_> {
     fn drop(&mut self) {
+        assert!(self.pages.0.get() > 0, "every page in flight is counted");
         self.pages.0.set(self.pages.0.get() - 1);
     }
 }

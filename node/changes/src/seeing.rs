@@ -62,14 +62,14 @@ pub(crate) async fn see_to<D: Disk, R: Runtime, W: Way>(
         pending::<()>().await;
     };
     // All of it ends in the same moment, whatever it waits for.
-    let _ = unless(partition.until_seen_to(reign, version), seeing).await;
+    let _ = unless(partition.changelog().until_seen_to(reign, version), seeing).await;
 }
 
 /// The head of the feed, as soon as it can be read. Without a feed it says nothing.
 async fn head_of<D: Disk, R: Runtime>(partition: &Partition<D, R>, reign: u64, runtime: &R) -> Head {
     let mut pause = Pause::new(partition, Job::IndexPropagation);
     loop {
-        match partition.head(reign).await {
+        match partition.changelog().head(reign).await {
             Ok(head) => return head.unwrap_or_default(),
             Err(error) => pause.wait(runtime, format!("reading the head of the feed: {error}")).await,
         }

@@ -63,7 +63,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Sweeper<'a, D, R, W> {
         loop {
             let applied = self.partition.applied();
             // Nothing is due before the epoch, so this only looks.
-            let first = self.partition.sweep(self.reign, &Due::default(), 0, 1).await;
+            let first = self.partition.ttl().sweep(self.reign, &Due::default(), 0, 1).await;
             let swept = match first {
                 Ok(Swept { next: Some(next), .. }) if self.rest_ms(next.at_ms) == 0 => self.sweep().await,
                 first => first.inspect(|_| self.clock.succeeded()),
@@ -81,7 +81,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Sweeper<'a, D, R, W> {
             let another_look = async {
                 // By the other clock something may be due a little later.
                 if !is_left && rest_ms != Some(0) {
-                    until(|| self.partition.applied() > applied && self.partition.may_have_due()).await;
+                    until(|| self.partition.applied() > applied && self.partition.ttl().may_have_due()).await;
                 }
                 self.shared.runtime.sleep(look).await;
             };
@@ -112,7 +112,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Sweeper<'a, D, R, W> {
             };
             self.clock.succeeded();
             let now_ms = now_ms.saturating_sub(delay_ms);
-            let swept = self.partition.sweep(self.reign, &from, now_ms, SWEPT_AT_ONCE).await?;
+            let swept = self.partition.ttl().sweep(self.reign, &from, now_ms, SWEPT_AT_ONCE).await?;
             self.shared.counts.expired.set(self.shared.counts.expired.get() + swept.expired as u64);
             is_left |= swept.is_left;
             for row in &swept.ledger {

@@ -110,7 +110,7 @@ pub async fn prepare_in<D: Disk, R: Runtime>(
         has_first: asked.has_first,
         actions: asked.actions.iter().map(action).collect::<Result<_, _>>()?,
     };
-    let prepared = partition.prepare(&preparation).await?;
+    let prepared = partition.transactions().prepare(&preparation).await?;
     Ok(Outcome { prepared, latest: partition.report().timestamp })
 }
 
@@ -168,7 +168,7 @@ pub async fn finish_in<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     asked: &Finish<'_>,
 ) -> Result<(), WriteError> {
-    partition.finish(asked.transaction, asked.commits, Timestamp(asked.decided)).await
+    partition.transactions().finish(asked.transaction, asked.commits, Timestamp(asked.decided)).await
 }
 
 /// Reads several items of a partition, or of the half of it that owns all their keys.
@@ -195,7 +195,7 @@ pub async fn get_together_in<D: Disk, R: Runtime>(
     asked: &ArchivedGetTogether,
 ) -> Result<Together, ReadError> {
     let keys: Vec<&[u8]> = asked.keys.iter().map(|key| &key[..]).collect();
-    partition.get_together(&keys).await
+    partition.transactions().get_together(&keys).await
 }
 
 #[cfg(test)]

@@ -112,7 +112,7 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
     /// Waits until indexes have changes behind a slot, and then until these are many or no more follow; yields whether
     /// no more follow.
     async fn until_sent(&self, seen: Slot) -> bool {
-        let has_more = |than: Slot| self.sent() > than && self.partition.feed_end() > than;
+        let has_more = |than: Slot| self.sent() > than && self.partition.changelog().feed_end() > than;
         until(|| has_more(seen)).await;
         loop {
             let before = self.sent();
@@ -130,8 +130,11 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
     async fn trim(&mut self, upto: Slot) -> Result<bool, Box<dyn Error>> {
         let mut is_any = false;
         loop {
-            let page =
-                self.partition.changes(self.partition.changes_begin(), TRIMMED_AT_ONCE, PAGE_BYTES).await?;
+            let page = self
+                .partition
+                .changelog()
+                .changes(self.partition.changelog().changes_begin(), TRIMMED_AT_ONCE, PAGE_BYTES)
+                .await?;
             let now_ms = self.partition.wall_ns() / 1_000_000;
             let kept =
                 |image: &[u8]| kept_until_ms(self.stream.as_ref(), image).filter(|until| *until > now_ms);
@@ -142,13 +145,14 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
             self.left = first.map(|(turn, _)| turn.slot);
             self.kept_until_ms = first.and_then(|(_, image)| kept(image));
             let Some(&last) = gone.last() else { return Ok(is_any) };
+            assert!(last.slot <= self.partition.applied(), "only applied changes are trimmed");
             let is_full = gone.len() == page.rows.len();
             // What was there for an index only is not missed by those who read the stream.
             let is_record = |image: &[u8]| kept_until_ms(self.stream.as_ref(), image).is_some();
             let record = page.rows[..gone.len()].iter().rfind(|(_, image)| is_record(image));
             let records = record.map_or(Turn::default(), |(turn, _)| behind(*turn));
-            self.partition.trim(self.reign, gone).await?;
-            self.partition.note_trimmed(behind(last), records);
+            self.partition.changelog().trim(self.reign, gone).await?;
+            self.partition.changelog().note_trimmed(behind(last), records);
             is_any = true;
             if !is_full {
                 return Ok(true);
@@ -159,7 +163,7 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
     /// Has the head of the feed say what indexes have, and which shards of the stream have records.
     async fn note(&self) -> Result<(), WriteError> {
         let (progress, left) = (self.progress, self.left);
-        let change = self.partition.change_head(self.reign, |head| {
+        let change = self.partition.changelog().change_head(self.reign, |head| {
             for sent in &mut head.sent {
                 sent.upto = sent.upto.max(progress.of(sent.index).unwrap_or_default());
             }

@@ -31,16 +31,16 @@ async fn scan<D: Disk, R: Runtime, W>(
     shared: &Shared<R, W>,
     pause: &mut Pause,
 ) -> Result<(), WriteError> {
-    let mut next = partition.resume_ttl_backfill(reign, head).await?;
+    let mut next = partition.ttl().resume_ttl_backfill(reign, head).await?;
     let mut unsaved_bytes = 0;
     while let Some(from) = next {
-        let page = partition.backfill_ttl(reign, &from, PAGE_ROWS).await?;
+        let page = partition.ttl().backfill_ttl(reign, &from, PAGE_ROWS).await?;
         next = page.next;
         unsaved_bytes += page.bytes;
         // A retry then repeats no writes, so it advances even if many of them are rejected.
         let has_written = page.slot.0 > 0;
         if has_written || next.is_none() || unsaved_bytes >= SAVE_INTERVAL_BYTES {
-            partition.save_ttl_backfill(reign, next.as_deref()).await?;
+            partition.ttl().save_ttl_backfill(reign, next.as_deref()).await?;
             unsaved_bytes = 0;
             pause.end();
         }

@@ -7,7 +7,7 @@
 use crate::catalogue::Reign;
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_A_PARTITION};
 use crate::{Control, Finished, StepError};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::Runtime;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -39,21 +39,21 @@ impl Chore {
     }
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+impl Control {
     /// Repeats something until it succeeds, this member no longer leads, or the shard stops. What is returned tells that it
     /// has succeeded.
-    pub(super) fn in_background<Work, Run>(
+    pub(crate) fn in_background<Work, Run>(
         self: &Rc<Self>,
         reign: Reign,
         what: String,
         work: Work,
     ) -> Finished
     where
-        Work: Fn(Rc<Control<D, R>>) -> Run + 'static,
+        Work: Fn(Rc<Control>) -> Run + 'static,
         Run: Future<Output = Result<(), StepError>>,
     {
         let (control, (tell, finished)) = (Rc::clone(self), oneshot::channel());
-        self.parts.runtime.spawn(async move {
+        self.runtime.spawn(async move {
             if control.until_done(reign, &what, work).await {
                 // Hardly anybody waits for it.
                 let _ = tell.send(());
@@ -63,21 +63,21 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// The same for work that one task does for everybody who asks: it is done once more after the last request.
-    pub(super) fn chore<Work, Run>(
+    pub(crate) fn chore<Work, Run>(
         self: &Rc<Self>,
         reign: Reign,
-        chore: fn(&Control<D, R>) -> &Chore,
+        chore: fn(&Rc<Control>) -> &Chore,
         what: &'static str,
         work: Work,
     ) where
-        Work: Fn(Rc<Control<D, R>>) -> Run + 'static,
+        Work: Fn(Rc<Control>) -> Run + 'static,
         Run: Future<Output = Result<(), StepError>>,
     {
         if !chore(self).ask(reign) {
             return;
         }
         let control = Rc::clone(self);
-        self.parts.runtime.spawn(async move {
+        self.runtime.spawn(async move {
             loop {
                 let asked = chore(&control).asked.get();
                 let is_done = control.until_done(reign, what, &work).await;
@@ -90,35 +90,34 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Does work that goes through all partitions, and that is repeated if it fails: perhaps for hours, while a node is
     /// away. Then it ends only after a pause, which is the longer the more partitions there are.
-    pub(super) async fn at_leisure(
+    pub(crate) async fn at_leisure(
         &self,
         work: impl Future<Output = Result<(), StepError>>,
     ) -> Result<(), StepError> {
         let done = work.await;
         if let Some(pause) = pause_after(self.catalogue.partition_count()).filter(|_| done.is_err()) {
-            let deposed = self.catalogue.partition().until_leading(false);
-            self.parts.runtime.within(pause, deposed).await;
+            self.catalogue.sleep_while_leading(pause).await;
         }
         done
     }
 
     /// Repeats the work until it succeeds; yields whether it did.
-    pub(super) async fn until_done<Work, Run>(self: &Rc<Self>, reign: Reign, what: &str, work: Work) -> bool
+    pub(crate) async fn until_done<Work, Run>(self: &Rc<Self>, reign: Reign, what: &str, work: Work) -> bool
     where
-        Work: Fn(Rc<Control<D, R>>) -> Run,
+        Work: Fn(Rc<Control>) -> Run,
         Run: Future<Output = Result<(), StepError>>,
     {
         let _end = self.begin_work();
         let (retry, mut is_logged) = (self.retry(), false);
         while let Err(error) = work(Rc::clone(self)).await {
-            if self.closing.get() || self.catalogue.check(reign).is_err() {
+            if self.is_closing() || self.catalogue.check(reign).is_err() {
                 return false;
             }
             retry.failed(format_args!("{what}: {error}"));
             if !std::mem::replace(&mut is_logged, true) {
                 tracing::warn!(what, "waiting: {error}");
             }
-            self.parts.runtime.sleep(RETRY_PAUSE).await;
+            self.runtime.sleep(RETRY_PAUSE).await;
         }
         true
     }

@@ -7,14 +7,15 @@ pub(crate) mod restore_points;
 
 use crate::DropGuard;
 use crate::catalogue::Reign;
+use crate::control::controller;
 use crate::limits::{
     ARCHIVE_ASKED_EVERY, ARCHIVED_WITHIN, GROUPS_AT_ONCE, RECOVERY_DAYS_MAX, RESTORABLE_BEFORE, RETRY_PAUSE,
 };
 use crate::members::CallError;
 use crate::tables::validation::table_name;
-use crate::together::{all, at_most};
-use crate::{Control, ControlError, StepError};
-use evenkeel_host::{Disk, Runtime};
+use crate::{ControlError, StepError};
+use evenkeel_host::Runtime;
+use evenkeel_host::together::{all, at_most};
 use evenkeel_model::catalogue::{RecoveryRow, TableRow, TableStatus, recovery_key};
 use evenkeel_model::{NodeLife, Place, ShardId, TableId, Timestamp};
 use evenkeel_wire::message::{ArchiveState, Recovery, RecoveryChange};
@@ -40,19 +41,20 @@ fn earliest_ms(row: &RecoveryRow, now_ms: u64) -> Option<u64> {
     Some(row.since_ms?.max(now_ms.saturating_sub(u64::from(row.days) * DAY_MS)))
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// Changes a table's point-in-time recovery, if that is wanted, and tells how it is by then. It answers when the
-    /// archive has all partitions, or after `patience`.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn change_recovery(
-        self: &Rc<Self>,
+controller! {
+    /// Manages restore points and point-in-time recovery.
+    struct BackupController { recoveries: Recoveries }
+}
+
+impl BackupController<'_> {
+    /// See [`crate::Control::change_recovery`].
+    pub(crate) async fn change_recovery(
+        self,
         table: &str,
         change: Option<RecoveryChange>,
         patience: Duration,
     ) -> Result<Recovery, ControlError> {
-        let (name, began_ns) = (table_name(table)?, self.parts.runtime.now_ns());
+        let (name, began_ns) = (table_name(table)?, self.runtime.now_ns());
         let table = match change {
             Some(change) => self.set_recovery(name, change).await?,
             None => {
@@ -63,20 +65,16 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         loop {
             let row = self.catalogue.recovery(table).await?;
             let begins = change.is_some() && row.is_some_and(|row| row.since_ms.is_none());
-            let is_late = self.parts.runtime.now_ns() - began_ns >= patience.as_nanos() as u64;
+            let is_late = self.runtime.now_ns() - began_ns >= patience.as_nanos() as u64;
             if !begins || is_late {
                 return Ok(self.described(table, row).await);
             }
-            self.parts.runtime.sleep(RETRY_PAUSE).await;
+            self.runtime.sleep(RETRY_PAUSE).await;
         }
     }
 
     /// Writes down what is wanted of a table's recovery.
-    async fn set_recovery(
-        self: &Rc<Self>,
-        name: String,
-        change: RecoveryChange,
-    ) -> Result<TableId, ControlError> {
+    async fn set_recovery(self, name: String, change: RecoveryChange) -> Result<TableId, ControlError> {
         if let RecoveryChange::On(days) = change {
             if days.is_some_and(|days| !(1..=RECOVERY_DAYS_MAX).contains(&days)) {
                 let text = format!("the recovery period must be 1 to {RECOVERY_DAYS_MAX} days");
@@ -84,8 +82,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             }
             self.need_archive().await?;
         }
-        let turn = self.turn_of(&name).await?;
-        let table = self.active_table(name).await?;
+        let turn = self.catalogue.turn_of(&name).await?;
+        let table = self.control.tables().active_table(name).await?;
         let known = self.catalogue.recovery(table.id).await?;
         match change {
             RecoveryChange::Off if known.is_none() => {}
@@ -105,11 +103,11 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         Ok(table.id)
     }
 
-    async fn described(&self, table: TableId, row: Option<RecoveryRow>) -> Recovery {
+    async fn described(self, table: TableId, row: Option<RecoveryRow>) -> Recovery {
         let Some(row) = row else {
             return Recovery { table, days: None, earliest_ms: None, latest_ms: None };
         };
-        let earliest_ms = earliest_ms(&row, self.now_ms());
+        let earliest_ms = earliest_ms(&row, self.control.now_ms());
         let latest_ms = match earliest_ms {
             Some(earliest_ms) => Some(self.latest_ms().await.max(earliest_ms)),
             None => None,
@@ -118,8 +116,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// The last time to which tables can be restored: a moment ago, unless the store does not do its work.
-    async fn latest_ms(&self) -> u64 {
-        let now_ns = self.parts.runtime.now_ns();
+    async fn latest_ms(self) -> u64 {
+        let now_ns = self.runtime.now_ns();
         let is_new = |asked_ns: u64| now_ns - asked_ns < ARCHIVE_ASKED_EVERY.as_nanos() as u64;
         let known = self.recoveries.asked.get().filter(|(asked_ns, _)| is_new(*asked_ns));
         let fails_since_ms = match known {
@@ -133,23 +131,23 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 fails_since_ms
             }
         };
-        fails_since_ms.unwrap_or(self.now_ms().saturating_sub(RESTORABLE_BEFORE.as_millis() as u64))
+        fails_since_ms.unwrap_or(self.control.now_ms().saturating_sub(RESTORABLE_BEFORE.as_millis() as u64))
     }
 
     /// What each core of the nodes that are up says of the archive.
-    pub(crate) async fn archive_states(&self) -> Vec<(Place, Result<ArchiveState, CallError>)> {
-        let nodes = self.reports.nodes(self.parts.runtime.now_ns());
+    pub(crate) async fn archive_states(self) -> Vec<(Place, Result<ArchiveState, CallError>)> {
+        let nodes = self.reports.nodes(self.runtime.now_ns());
         let up = nodes.into_iter().filter(|node| node.life == NodeLife::Up);
         let cores = up.flat_map(|node| {
             (0..node.row.shards).map(move |shard| Place { node: node.row.id, shard: ShardId(shard) })
         });
-        let ask = |core: Place| async move { (core, self.parts.members.ask_archive(core).await) };
+        let ask = |core: Place| async move { (core, self.control.members.ask_archive(core).await) };
         at_most(GROUPS_AT_ONCE, cores.map(ask)).await
     }
 
     /// Refuses what cannot be done without an archive, if there is none here. Other nodes may not know it yet.
-    pub(crate) async fn need_archive(&self) -> Result<(), ControlError> {
-        match self.parts.members.ask_archive(self.parts.own).await {
+    pub(crate) async fn need_archive(self) -> Result<(), ControlError> {
+        match self.control.members.ask_archive(self.control.own).await {
             Err(CallError::Refused { message, .. }) => Err(ControlError::Unsupported(message)),
             _ => Ok(()),
         }
@@ -157,7 +155,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Goes on with what others have begun; forgets what belongs to tables that are gone. The caller has the turn.
     pub(crate) async fn resume_recoveries(
-        self: &Rc<Self>,
+        self,
         reign: Reign,
         tables: &[TableRow],
     ) -> Result<(), ControlError> {
@@ -173,32 +171,36 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Has the archive take all partitions of a table, from which on it can be restored. One task does so for each table.
-    fn begin_recovery_in_background(self: &Rc<Self>, reign: Reign, table: &TableRow) {
+    fn begin_recovery_in_background(self, reign: Reign, table: &TableRow) {
         let id = table.id;
         if !self.recoveries.beginning.borrow_mut().insert((reign, id)) {
             return;
         }
-        let control = Rc::clone(self);
+        let control = Rc::clone(self.control);
         let end = DropGuard(move || {
-            control.recoveries.beginning.borrow_mut().remove(&(reign, id));
+            control.backups().recoveries.beginning.borrow_mut().remove(&(reign, id));
         });
         let name = Rc::<str>::from(table.name.as_str());
-        self.in_background(reign, format!("point-in-time recovery of table {name}"), move |control| {
-            let (name, _until_done) = (Rc::clone(&name), &end);
-            async move { control.begin_recovery(reign, id, &name).await }
-        });
+        self.control.in_background(
+            reign,
+            format!("point-in-time recovery of table {name}"),
+            move |control| {
+                let (name, _until_done) = (Rc::clone(&name), &end);
+                async move { control.backups().begin_recovery(reign, id, &name).await }
+            },
+        );
     }
 
-    async fn begin_recovery(&self, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
+    async fn begin_recovery(self, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
         let begins = |row: &RecoveryRow| row.since_ms.is_none();
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(()) };
         if !self.catalogue.recovery(id).await?.is_some_and(|row| begins(&row)) {
             return Ok(());
         }
-        let since = Timestamp(self.parts.shard.wall_ns());
+        let since = Timestamp(self.control.shard.wall_ns());
         self.cut(&table, since, ARCHIVED_WITHIN).await?;
-        let _turn = self.turn_of(name).await?;
+        let _turn = self.catalogue.turn_of(name).await?;
         if let Some(row) = self.catalogue.recovery(id).await?.filter(begins) {
             let since_ms = Some(since.0.div_ceil(1_000_000));
             self.catalogue.put_recovery(reign, RecoveryRow { since_ms, ..row }).await?;
@@ -206,12 +208,9 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         Ok(())
     }
 
-    /// The tables that can be restored to any second, and from when on, in milliseconds since the Unix epoch.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn windows(&self) -> Result<Vec<(TableId, u64)>, ControlError> {
-        let now_ms = self.now_ms();
+    /// See [`crate::Control::windows`].
+    pub(crate) async fn windows(self) -> Result<Vec<(TableId, u64)>, ControlError> {
+        let now_ms = self.control.now_ms();
         let rows = self.catalogue.recoveries().await?;
         self.catalogue.reign()?;
         Ok(rows.iter().filter_map(|row| Some((row.table, earliest_ms(row, now_ms)?))).collect())

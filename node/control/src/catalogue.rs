@@ -6,8 +6,9 @@
 pub(crate) mod locks;
 
 use crate::ControlError;
+use crate::host::{CatalogueReplica, DynRuntime, LocalShard};
 use crate::limits::{ROWS_AT_ONCE, TURN_PAUSE};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{
     self, NodeRow, OriginRow, PartitionRow, RecoveryRow, RowError, SequenceRow, TableRow, ToldRow, UserRow,
     node_key, nodes_prefix, origin_key, origins_prefix, partition_key, partitions_prefix, recoveries_prefix,
@@ -15,9 +16,10 @@ use evenkeel_model::catalogue::{
 };
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::{Attributes, ItemView, NodeId, PartitionId, TableId, encode_item, key};
-use evenkeel_partition::{Change, Partition, RangeRequest, ReadError, Terms};
+use evenkeel_partition::{Change, RangeRequest, ReadError, Terms};
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Most tables of a small cluster have fewer partitions.
 const PARTITIONS_READ_AT_ONCE: usize = 8;
@@ -27,22 +29,28 @@ const PARTITIONS_READ_AT_ONCE: usize = 8;
 pub struct Reign(pub u64);
 
 /// Partition 0, as rows.
-pub struct Catalogue<D: Disk, R: Runtime> {
-    partition: Rc<Partition<D, R>>,
-    runtime: R,
+pub struct Catalogue {
+    partition: Rc<dyn CatalogueReplica>,
+    shard: Rc<dyn LocalShard>,
+    runtime: DynRuntime,
+    turns: locks::Turns,
     /// How many partitions there were when all of them were read last.
     partition_count: Cell<usize>,
 }
 
-impl<D: Disk, R: Runtime> Catalogue<D, R> {
+impl Catalogue {
     /// The catalogue in this member of partition 0.
-    pub fn new(partition: Rc<Partition<D, R>>, runtime: R) -> Catalogue<D, R> {
-        Catalogue { partition, runtime, partition_count: Cell::new(0) }
+    pub fn new(
+        partition: Rc<dyn CatalogueReplica>,
+        shard: Rc<dyn LocalShard>,
+        runtime: DynRuntime,
+    ) -> Catalogue {
+        Catalogue { partition, runtime, shard, turns: Default::default(), partition_count: Cell::new(0) }
     }
 
     /// The member that is written and read.
-    pub fn partition(&self) -> &Rc<Partition<D, R>> {
-        &self.partition
+    pub fn partition(&self) -> &dyn CatalogueReplica {
+        &*self.partition
     }
 
     /// The present reign.
@@ -65,6 +73,11 @@ impl<D: Disk, R: Runtime> Catalogue<D, R> {
             true => Ok(()),
             false => Err(ReadError::NotLeader(Box::new(self.partition.redirect())).into()),
         }
+    }
+
+    /// Sleeps, but returns true as soon as this replica stops leading.
+    pub async fn sleep_while_leading(&self, duration: Duration) -> bool {
+        self.runtime.within(duration, self.partition.until_leading(false)).await.is_some()
     }
 
     /// The row of a table.
@@ -290,10 +303,9 @@ impl<D: Disk, R: Runtime> Catalogue<D, R> {
             let request = RangeRequest {
                 lower: &lower,
                 upper: Some(&upper),
-                reverse: false,
                 items_max,
                 bytes_max: PAGE_BYTES_MAX,
-                filter: None,
+                ..RangeRequest::all()
             };
             let page = self.partition.range(request).await?;
             for (index, (key, stored)) in page.items.iter().enumerate() {

@@ -3,21 +3,23 @@
 pub(crate) mod reconfiguration;
 pub(crate) mod row_sync;
 
+use crate::background::Chore;
 use crate::catalogue::Reign;
+use crate::control::controller;
 use crate::groups::reconfiguration::waiting;
 use crate::groups::row_sync::is_newer;
 use crate::limits::{AWAY_LOOK_PAUSE, GROUPS_AT_ONCE};
 use crate::members::MemberState;
-use crate::orders;
-use crate::together::at_most;
 use crate::{Control, ControlError, StepError};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::Runtime;
+use evenkeel_host::together::at_most;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, MemberId, PartitionId, Place, Seat, encode_item};
 use evenkeel_wire::message::{CreatePartition, DropPartition, PartitionState};
+use reconfiguration::Changes;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
 /// Stands for whichever generation is there. Only the group knows that of the halves until they have rows.
 const ANY_GENERATION: Generation = Generation(0);
@@ -25,17 +27,22 @@ const ANY_GENERATION: Generation = Generation(0);
 /// The members for which something was not done, and why.
 pub(super) type Left = BTreeMap<PartitionId, Vec<(MemberId, StepError)>>;
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+controller! {
+    /// Creates, drops and replaces the replicas of partitions.
+    struct GroupController { changes: Changes, members_at_once: Semaphore, completing: Chore }
+}
+
+impl<'a> GroupController<'a> {
     /// Makes the members of groups; those that should lead are made last. Yields the rows of groups that lack members,
     /// with the numbers of these members. Fails if a group lacks a majority, with [`StepError::Lost`] if it will never
     /// have one.
-    pub(super) async fn make_groups(
-        self: &Rc<Self>,
+    pub(crate) async fn make_groups(
+        self,
         reign: Reign,
         rows: &[Rc<PartitionRow>],
     ) -> Result<Vec<PartitionRow>, StepError> {
-        let make = move |control: Rc<Self>, row: Rc<PartitionRow>, seat| async move {
-            control.make_member(reign, &row, &seat).await
+        let make = move |control: Rc<Control>, row: Rc<PartitionRow>, seat| async move {
+            control.groups().make_member(reign, &row, &seat).await
         };
         let is_first = |row: &PartitionRow, one: &Seat| row.replicas.first() == Some(one);
         let others = rows.iter().flat_map(founders_of).filter(|(row, one)| !is_first(row, one));
@@ -48,7 +55,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         for row in rows {
             let Some(mut left) = left.remove(&row.id) else { continue };
             if left.len() * 2 >= row.replicas.len() {
-                let is_lost = self.is_lost(row, &left).await?;
+                let is_lost = self.control.tables().is_lost(row, &left).await?;
                 return Err(if is_lost { StepError::Lost(row.id) } else { left.swap_remove(0).1 });
             }
             let unmade = left.iter().map(|(member, _)| *member).collect();
@@ -59,13 +66,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Does something with members of groups, with many at the same time; yields those for which it was not done.
     /// Members on nodes that are away are not waited for, but what was begun for them goes on.
-    pub(super) async fn for_members<Work, Run>(
-        self: &Rc<Self>,
+    pub(crate) async fn for_members<Work, Run>(
+        self,
         members: impl Iterator<Item = (Rc<PartitionRow>, Seat)>,
         work: Work,
     ) -> Left
     where
-        Work: Fn(Rc<Control<D, R>>, Rc<PartitionRow>, Seat) -> Run,
+        Work: Fn(Rc<Control>, Rc<PartitionRow>, Seat) -> Run,
         Run: Future<Output = Result<(), StepError>> + 'static,
     {
         let (tell, mut told) = mpsc::unbounded_channel();
@@ -74,16 +81,16 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         for (row, seat) in members {
             let member = (row.id, seat.member);
             let node = seat.place.node;
-            if self.is_away(node) {
+            if self.control.is_away(node) {
                 leave(member, StepError::Away(node));
                 continue;
             }
             waiting.insert(member, node);
-            let (tell, control) = (tell.clone(), Rc::clone(self));
-            let run = work(Rc::clone(self), row, seat);
-            self.parts.runtime.spawn(async move {
+            let (tell, control) = (tell.clone(), Rc::clone(self.control));
+            let run = work(Rc::clone(self.control), row, seat);
+            self.runtime.spawn(async move {
                 let _end = control.begin_work();
-                let _one = control.members_at_once.acquire().await.expect("it is never closed");
+                let _one = control.groups().permit().await;
                 // The node may have gone away while others had their turn.
                 let done = match control.is_away(node) {
                     true => Err(StepError::Away(node)),
@@ -94,13 +101,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             });
         }
         while !waiting.is_empty() {
-            match self.parts.runtime.within(AWAY_LOOK_PAUSE, told.recv()).await.flatten() {
+            match self.runtime.within(AWAY_LOOK_PAUSE, told.recv()).await.flatten() {
                 Some((member, done)) => {
                     waiting.remove(&member);
                     done.err().into_iter().for_each(|error| leave(member, error));
                 }
                 None => waiting.retain(|&member, &mut node| {
-                    let is_away = self.is_away(node);
+                    let is_away = self.control.is_away(node);
                     if is_away {
                         leave(member, StepError::Away(node));
                     }
@@ -112,14 +119,14 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Makes the members that could not be made when their tables were created.
-    pub(super) fn complete_in_background(self: &Rc<Self>, reign: Reign) {
-        let work = move |control: Rc<Control<D, R>>| async move {
-            control.at_leisure(control.complete(reign)).await
+    pub(crate) fn complete_in_background(self, reign: Reign) {
+        let work = move |control: Rc<Control>| async move {
+            control.at_leisure(control.groups().complete(reign)).await
         };
-        self.chore(reign, |control| &control.completing, "creating pending replicas", work);
+        self.control.chore(reign, |control| control.groups().completing, "creating pending replicas", work);
     }
 
-    async fn complete(self: &Rc<Self>, reign: Reign) -> Result<(), StepError> {
+    async fn complete(self, reign: Reign) -> Result<(), StepError> {
         let mut rows = self.catalogue.partitions().await?;
         rows.retain(|row| !row.unmade.is_empty());
         let groups = rows.iter().map(|row| self.complete_group(reign, row));
@@ -129,22 +136,18 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Makes the members that a group still lacks. Nobody removes the group meanwhile: if a member was there and has just
     /// been dropped, another one under its number would know nothing of what it has promised.
-    pub(super) async fn complete_group(
-        self: &Rc<Self>,
-        reign: Reign,
-        row: &PartitionRow,
-    ) -> Result<(), StepError> {
+    pub(crate) async fn complete_group(self, reign: Reign, row: &PartitionRow) -> Result<(), StepError> {
         let hold = self.hold(row.id, None);
         let hold = Rc::new(hold.ok_or_else(|| waiting(row, "its membership is changing"))?);
         // Until now members may have been replaced, or the group removed.
         let Some(row) = self.catalogue.partition_row(row.id).await?.map(Rc::new) else { return Ok(()) };
         let unmade = founders_of(&row).filter(|(row, one)| row.unmade.contains(&one.member));
-        let make_held = |control: Rc<Self>, row: Rc<PartitionRow>, seat| {
+        let make_held = |control: Rc<Control>, row: Rc<PartitionRow>, seat| {
             // What is begun for a node that goes away goes on when nobody waits for it any more.
             let hold = Rc::clone(&hold);
             async move {
                 let _hold = hold;
-                control.make_member(reign, &row, &seat).await
+                control.groups().make_member(reign, &row, &seat).await
             }
         };
         let mut left = self.for_members(unmade, make_held).await.remove(&row.id).unwrap_or_default();
@@ -158,13 +161,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Has the row of a group say no more that these members have to be made. Whoever calls this holds the group, so
     /// that a row which is removed does not come back.
-    pub(super) async fn strike_unmade(
-        &self,
+    pub(crate) async fn strike_unmade(
+        self,
         reign: Reign,
         id: PartitionId,
         members: &[MemberId],
     ) -> Result<(), ControlError> {
-        let _turn = self.turn().await?;
+        let _turn = self.catalogue.turn().await?;
         if let Some(mut row) = self.catalogue.partition_row(id).await? {
             row.unmade.retain(|member| !members.contains(member));
             self.catalogue.put_partition(reign, &row).await?;
@@ -173,15 +176,15 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Makes one member of a partition's group, unless somebody else has led the catalogue since the reign began.
-    async fn make_member(&self, reign: Reign, row: &PartitionRow, seat: &Seat) -> Result<(), StepError> {
+    async fn make_member(self, reign: Reign, row: &PartitionRow, seat: &Seat) -> Result<(), StepError> {
         let row_now = PartitionRow { unmade: Vec::new(), ..row.clone() };
         let stored = encode_item(&row_now.to_attributes());
         // Only who leads the catalogue can read this. In a later reign the member may have been dropped, and another one
         // under its number would know nothing of what it has promised.
         let known = self.catalogue.node(seat.place.node).await?;
         self.catalogue.check(reign)?;
-        if seat.place == self.parts.own {
-            return Ok(orders::make_member(&self.parts.shard, row.id, &stored, (*seat).into()).await?);
+        if seat.place == self.control.own {
+            return Ok(self.control.shard.make_member(row.id, &stored, (*seat).into()).await?);
         }
         let store = known.ok_or(StepError::Unregistered(seat.place.node))?.store;
         let order = CreatePartition {
@@ -192,14 +195,14 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             store,
             row: &stored,
         };
-        Ok(self.parts.members.make_member(seat.place, &order).await?)
+        Ok(self.control.members.make_member(seat.place, &order).await?)
     }
 
     /// Drops one member of a partition's group, whichever is there by now, and what a split may have made of it. If it
     /// knows of later members than the row, only the row follows, and the drop has to be repeated: without this member,
     /// nobody might lead the group and report them.
-    pub(super) async fn drop_member(
-        &self,
+    pub(crate) async fn drop_member(
+        self,
         reign: Reign,
         row: &PartitionRow,
         seat: &Seat,
@@ -219,29 +222,34 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     async fn drop_at(
-        &self,
+        self,
         at: Place,
         partition: PartitionId,
         generation: Generation,
     ) -> Result<(), StepError> {
-        if at == self.parts.own {
-            return Ok(self.parts.shard.drop_partition(partition, generation, None).await?);
+        if at == self.control.own {
+            return Ok(self.control.shard.drop_partition(partition, generation).await?);
         }
         let order = DropPartition { partition, generation, member: None };
-        Ok(self.parts.members.drop_member(at, &order).await?)
+        Ok(self.control.members.drop_member(at, &order).await?)
     }
 
     /// What the member of a partition on a shard says of itself, if there is a whole one.
-    pub(super) async fn state_at(
-        &self,
+    pub(crate) async fn state_at(
+        self,
         at: Place,
         row: &PartitionRow,
     ) -> Result<Option<MemberState>, StepError> {
-        if at == self.parts.own {
-            return Ok(orders::member_state(&self.parts.shard, row.id, row.generation));
+        if at == self.control.own {
+            return Ok(self.control.shard.member_state(row.id, row.generation));
         }
         let question = PartitionState { partition: row.id, generation: row.generation };
-        Ok(self.parts.members.ask_member(at, &question).await?)
+        Ok(self.control.members.ask_member(at, &question).await?)
+    }
+
+    /// Limits the requests to replicas that are in flight.
+    pub(crate) async fn permit(self) -> SemaphorePermit<'a> {
+        self.members_at_once.acquire().await.expect("it is never closed")
     }
 }
 

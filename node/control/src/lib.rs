@@ -29,9 +29,11 @@ mod agent;
 mod background;
 mod backups;
 mod catalogue;
+mod control;
 mod drop_guard;
 mod groups;
 mod health;
+mod host;
 pub mod joining;
 mod limits;
 mod members;
@@ -47,12 +49,12 @@ mod restores;
 mod resume;
 mod splits;
 mod tables;
-mod together;
 mod users;
 
 pub use agent::log_replicas::stand_in_for_failed;
 pub use agent::orphans::see_to_strangers;
 pub use agent::reconfiguration::{Succession, Unfinished};
+pub use control::{Control, ControlParts};
 pub use drop_guard::DropGuard;
 pub use health::census::Overview;
 pub use health::{Monitor, Sample};
@@ -61,27 +63,10 @@ pub use members::{CallError, MemberState, Members, Reply};
 pub use nodes::Nodes;
 pub use registry::reports::{KnownNode, Reports};
 
-use background::Chore;
-use backups::Recoveries;
-use catalogue::locks::Turns;
-use catalogue::{Catalogue, Reign};
-use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::TableStatus;
-use evenkeel_model::{ClusterId, NodeId, PartitionId, Place, TableId};
-use evenkeel_partition::{CreateError, Partition, ReadError, Shard, WriteError};
-use groups::reconfiguration::Changes;
-use health::Reported;
-use health::census::Counted;
-use limits::{MEMBERS_AT_ONCE, RETRY_PAUSE, TABLES_AT_ONCE};
-use registry::rejoin::Rejoining;
-use repair::survey::Survey;
-use restores::Restores;
-use splits::Splits;
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashMap};
-use std::rc::Rc;
-use std::time::Duration;
-use tokio::sync::{Semaphore, oneshot};
+use evenkeel_model::{NodeId, PartitionId};
+use evenkeel_partition::{CreateError, ReadError, WriteError};
+use tokio::sync::oneshot;
 
 /// Why a table was not created, changed or deleted.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -198,126 +183,3 @@ pub(crate) enum StepError {
 
 /// Resolves when work in the background is done; with an error if another leader has to finish it.
 type Finished = oneshot::Receiver<()>;
-
-/// What the control plane works with.
-pub struct ControlParts<D: Disk, R: Runtime> {
-    /// Where it runs.
-    pub runtime: R,
-    /// The shard of this core.
-    pub shard: Rc<Shard<D, R>>,
-    /// The way to members on other shards.
-    pub members: Rc<dyn Members>,
-    /// What changes the members of the groups that this shard leads.
-    pub succession: Rc<Succession<D, R>>,
-    /// Where nodes are.
-    pub nodes: Rc<Nodes>,
-    /// This shard.
-    pub own: Place,
-    /// The cluster.
-    pub cluster: ClusterId,
-    /// How long a node may be down before its copies are made on others: asked each time, because it may change.
-    pub replace_after: Box<dyn Fn() -> Duration>,
-}
-
-/// The control plane of the cluster, beside one member of partition 0. It works only while that member leads.
-pub struct Control<D: Disk, R: Runtime> {
-    parts: ControlParts<D, R>,
-    catalogue: Catalogue<D, R>,
-    turns: Turns,
-    /// One permit for each table whose groups are being made or dropped.
-    tables_at_once: Semaphore,
-    /// One permit for each member that is being made, dropped or told something.
-    members_at_once: Semaphore,
-    closing: Cell<bool>,
-    /// Pieces of work in the background.
-    working: Cell<usize>,
-    /// Makes the members that are still missing.
-    completing: Chore,
-    /// Drops the members of deleted tables.
-    sweeping: Chore,
-    changes: Changes,
-    splits: Splits,
-    /// The tables whose indexes are being made, filled or deleted, each with the reign in which that is so.
-    indexing: RefCell<BTreeSet<(Reign, TableId)>>,
-    recoveries: Recoveries,
-    restores: Restores,
-    /// Shards that have lost records.
-    rejoining: RefCell<HashMap<Place, Rejoining>>,
-    reports: Reports,
-    health: Reported,
-    counted: Counted,
-    survey: Survey,
-}
-
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// The control plane beside this member of partition 0; [`Control::run`] sets it to work.
-    pub fn new(parts: ControlParts<D, R>, partition: Rc<Partition<D, R>>) -> Control<D, R> {
-        let catalogue = Catalogue::new(partition, parts.runtime.clone());
-        Control {
-            parts,
-            catalogue,
-            turns: Turns::default(),
-            tables_at_once: Semaphore::new(TABLES_AT_ONCE),
-            members_at_once: Semaphore::new(MEMBERS_AT_ONCE),
-            closing: Cell::new(false),
-            working: Cell::new(0),
-            completing: Chore::default(),
-            sweeping: Chore::default(),
-            changes: Changes::default(),
-            splits: Splits::default(),
-            indexing: RefCell::default(),
-            recoveries: Recoveries::default(),
-            restores: Restores::default(),
-            rejoining: RefCell::default(),
-            reports: Reports::default(),
-            health: Reported::default(),
-            counted: Counted::default(),
-            survey: Survey::default(),
-        }
-    }
-
-    /// Begins nothing more. The next leader finishes what is left half done.
-    pub fn close(&self) {
-        self.closing.set(true);
-    }
-
-    /// Whether it runs beside this member.
-    pub fn is_beside(&self, partition: &Rc<Partition<D, R>>) -> bool {
-        Rc::ptr_eq(self.catalogue.partition(), partition)
-    }
-
-    /// Whether nothing is being done in the background.
-    pub fn is_idle(&self) -> bool {
-        self.working.get() == 0
-    }
-
-    /// Counts as work in the background until the returned guard is dropped.
-    fn begin_work(&self) -> DropGuard<impl FnMut()> {
-        self.working.set(self.working.get() + 1);
-        DropGuard(|| self.working.set(self.working.get() - 1))
-    }
-
-    /// Milliseconds since the Unix epoch.
-    fn now_ms(&self) -> u64 {
-        self.parts.shard.wall_ns() / 1_000_000
-    }
-
-    /// Whenever this member comes to lead, finishes what was left half done. Runs until the shard stops.
-    pub async fn run(self: Rc<Self>) {
-        let _end = self.begin_work();
-        let retry = self.retry();
-        while self.catalogue.partition().until_leading(true).await {
-            if let Err(error) = self.resume().await {
-                retry.failed(format_args!("starting the control plane: {error}"));
-                self.parts.runtime.sleep(RETRY_PAUSE).await;
-                if self.catalogue.reign().is_ok() {
-                    continue;
-                }
-            }
-            retry.succeeded();
-            if !self.catalogue.partition().until_leading(false).await {
-                return;
-            }
-        }
-    }
-}

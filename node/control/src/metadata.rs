@@ -17,7 +17,7 @@ pub use led::LedGroups;
 
 use crate::members::{CallError, Reply};
 use crate::nodes::Nodes;
-use crate::together::{all, unless};
+use evenkeel_host::together::{all, unless};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_metadata::Map;
 use evenkeel_model::{NodeId, Place, Slot};

@@ -65,7 +65,7 @@ pub async fn renew_duties<D: Disk, R: Runtime>(
     let partition = shard.serving(order.partition, order.generation);
     let partition = partition.ok_or(WriteError::NotOwned(order.partition))?;
     partition.until_led(patience).await;
-    partition.renew_table(order.row).await
+    partition.changelog().renew_table(order.row).await
 }
 
 /// What the leader of a partition's group says of its feed, if that is the member here.
@@ -76,7 +76,7 @@ pub fn feed_state<D: Disk, R: Runtime>(shard: &Shard<D, R>, asked: &AskFeed) -> 
     let partition = shard.serving(asked.partition, asked.generation);
     let partition = partition.ok_or(ReadError::NotOwned(asked.partition))?;
     let lower = partition.row().lower.clone();
-    let Some(report) = partition.feed_report()? else {
+    let Some(report) = partition.changelog().feed_report()? else {
         return Ok(FeedState { lower, ..FeedState::default() });
     };
     let sent = report.sent.into_iter().map(|(index, upto, is_filled)| SentState { index, upto, is_filled });
@@ -109,7 +109,7 @@ pub async fn split_partition<D: Disk, R: Runtime>(
     let ended = {
         // Nothing has a greater slot, so this only lets time pass.
         let (mut split, mut late) =
-            (pin!(whole.split(&planned)), pin!(whole.changed(Slot(u64::MAX), patience)));
+            (pin!(whole.splitter().split(&planned)), pin!(whole.changed(Slot(u64::MAX), patience)));
         poll_fn(|context| match split.as_mut().poll(context) {
             Poll::Ready(ended) => Poll::Ready(ended),
             Poll::Pending => late.as_mut().poll(context).map(|_| Ok(())),

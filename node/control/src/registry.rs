@@ -5,28 +5,30 @@ pub(crate) mod rejoin;
 pub(crate) mod reports;
 
 use crate::catalogue::Reign;
+use crate::control::controller;
 use crate::limits::GROUPS_AT_ONCE;
 use crate::placement::{NodeView, ShardLoad};
 use crate::registry::reports::address_of;
-use crate::together::at_most;
-use crate::{Control, ControlError, StepError};
-use evenkeel_host::{Disk, Runtime};
+use crate::{ControlError, StepError};
+use evenkeel_host::Runtime;
+use evenkeel_host::together::at_most;
 use evenkeel_model::catalogue::{NodeRow, PartitionRow};
 use evenkeel_model::{NodeId, NodeLife, PartitionId, Place, ShardId};
 use evenkeel_wire::message::{ArchivedRegisterNode, NodeAddress};
 use std::collections::HashSet;
 use std::rc::Rc;
 
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// Registers a node; durable when it returns.
-    ///
-    /// # Errors
-    /// [`ControlError::OtherDisk`] if the node has come with another disk than before, [`ControlError::Removed`] if it was
-    /// removed, and [`ControlError::Replaced`] if another node has its place.
-    pub async fn register_node(self: &Rc<Self>, asked: &ArchivedRegisterNode) -> Result<(), ControlError> {
+controller! {
+    /// Registers nodes and tracks their states.
+    struct NodeController {}
+}
+
+impl NodeController<'_> {
+    /// See [`crate::Control::register_node`].
+    pub(crate) async fn register_node(self, asked: &ArchivedRegisterNode) -> Result<(), ControlError> {
         let NodeAddress { id, zone, host, port_base, shards } = (&asked.node).into();
         let (store, replaces) = (u128::from(asked.store), asked.replaces.as_ref().map(NodeId::from));
-        let turn = self.turn().await?;
+        let turn = self.catalogue.turn().await?;
         let rows = self.catalogue.nodes().await?;
         if let Some(heir) = rows.iter().find(|heir| heir.replaces == Some(id)) {
             return Err(ControlError::Replaced { node: id, heir: heir.id });
@@ -40,13 +42,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         }
         let (life, since_ms) = match present {
             Some(present) => (present.life, present.since_ms),
-            None if self.reports.is_heard(id, shards) => (NodeLife::Up, self.now_ms()),
-            None => (NodeLife::Joining, self.now_ms()),
+            None if self.reports.is_heard(id, shards) => (NodeLife::Up, self.control.now_ms()),
+            None => (NodeLife::Joining, self.control.now_ms()),
         };
         let row = NodeRow { id, zone, host, port_base, shards, store, replaces, life, since_ms };
         if present != Some(&row) {
             self.put_node(turn.reign, row.clone()).await?;
-            self.parts.nodes.learn(address_of(&row));
+            self.control.nodes.learn(address_of(&row));
             if row.replaces.is_some() {
                 self.take_over_in_background(turn.reign, row);
             }
@@ -55,11 +57,11 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// All nodes as they are now, for the placement of new partitions.
-    pub(super) async fn nodes_to_place_on(&self) -> Result<Vec<NodeView>, ControlError> {
-        let (rows, now_ns) = (self.catalogue.nodes().await?, self.parts.runtime.now_ns());
+    pub(crate) async fn nodes_to_place_on(self) -> Result<Vec<NodeView>, ControlError> {
+        let (rows, now_ns) = (self.catalogue.nodes().await?, self.runtime.now_ns());
         let view = |node: NodeAddress| {
             if let Some(known) = self.reports.node(node.id, now_ns) {
-                return self.node_view(known);
+                return self.control.repair().node_view(known);
             }
             // Nobody has reported yet, or the configuration names a node that has not registered yet.
             let is_replaced = rows.iter().any(|heir| heir.replaces == Some(node.id));
@@ -73,21 +75,22 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 since_ms: 0,
             }
         };
-        Ok(self.parts.nodes.all().into_iter().map(view).collect())
+        Ok(self.control.nodes.all().into_iter().map(view).collect())
     }
 
     /// Puts a node in the place of the one it replaces, in every group.
-    pub(super) fn take_over_in_background(self: &Rc<Self>, reign: Reign, node: NodeRow) {
+    pub(crate) fn take_over_in_background(self, reign: Reign, node: NodeRow) {
         let Some(old) = node.replaces else { return };
         let node = Rc::new(node);
-        self.in_background(reign, format!("node {} replaces node {old}", node.id), move |control| {
+        self.control.in_background(reign, format!("node {} replaces node {old}", node.id), move |control| {
             let node = Rc::clone(&node);
-            async move { control.at_leisure(control.take_over(reign, old, &node)).await }
+            async move { control.at_leisure(control.registry().take_over(reign, old, &node)).await }
         });
     }
 
-    async fn take_over(self: &Rc<Self>, reign: Reign, old: NodeId, node: &NodeRow) -> Result<(), StepError> {
-        let orphans: HashSet<PartitionId> = self.orphans().await?.iter().map(|row| row.id).collect();
+    async fn take_over(self, reign: Reign, old: NodeId, node: &NodeRow) -> Result<(), StepError> {
+        let orphans: HashSet<PartitionId> =
+            self.control.cleanup().orphans().await?.iter().map(|row| row.id).collect();
         // Partitions without a table need no new member: the lost disk has taken theirs with it.
         let mut rows = self.catalogue.partitions().await?;
         rows.retain(|row| !orphans.contains(&row.id));
@@ -106,7 +109,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Puts a node in the place of another in one group, if that one has a member of it.
     async fn take_seat(
-        self: &Rc<Self>,
+        self,
         reign: Reign,
         row: &PartitionRow,
         old: NodeId,
@@ -116,6 +119,6 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let Some(lost) = lost else { return Ok(()) };
         self.catalogue.check(reign)?;
         let to = Place { node: node.id, shard: ShardId(lost.place.shard.0 % node.shards.max(1)) };
-        self.replace(reign, row, lost, to).await
+        self.control.groups().replace(reign, row, lost, to).await
     }
 }

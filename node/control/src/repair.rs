@@ -15,11 +15,12 @@ pub(crate) mod survey;
 
 use crate::background::timed;
 use crate::catalogue::Reign;
+use crate::control::controller;
 use crate::groups::reconfiguration::{Hold, Order};
 use crate::limits::{HEAL_EVERY, PART_TO_PLAN, STEPS_AT_ONCE};
 use crate::placement::{NodeView, PlacementLimits, Step, View, plan};
-use crate::{Control, ControlError, StepError};
-use evenkeel_host::{Disk, Runtime};
+use crate::{ControlError, StepError};
+use evenkeel_host::Runtime;
 use evenkeel_model::{MemberKind, NodeId, NodeLife, Seat};
 use evenkeel_partition::Job;
 use evenkeel_paxos::MEMBERS_MAX;
@@ -27,20 +28,26 @@ use evenkeel_wire::message::{GrowGroup, PassLead, ReplaceMember};
 use std::collections::HashSet;
 use std::rc::Rc;
 use std::time::Duration;
+use survey::Survey;
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+controller! {
+    /// Plans and runs repairs and rebalancing.
+    struct RepairController { survey: Survey }
+}
+
+impl RepairController<'_> {
     /// Heals for as long as this reign lasts.
-    pub(crate) fn heal_in_background(self: &Rc<Self>, reign: Reign) {
-        let control = Rc::clone(self);
-        self.parts.runtime.spawn(async move {
+    pub(crate) fn heal_in_background(self, reign: Reign) {
+        let control = Rc::clone(self.control);
+        self.runtime.spawn(async move {
             let _end = control.begin_work();
             let retry = control.retry();
-            while !control.closing.get() && control.catalogue.check(reign).is_ok() {
-                let took = control.heal(reign).await.map_err(|error| format!("planning repairs: {error}"));
+            while !control.is_closing() && control.catalogue.check(reign).is_ok() {
+                let took =
+                    control.repair().heal(reign).await.map_err(|error| format!("planning repairs: {error}"));
                 retry.record(&took);
                 let pause = HEAL_EVERY.max(took.unwrap_or_default() * PART_TO_PLAN);
-                let deposed = control.catalogue.partition().until_leading(false);
-                if control.parts.runtime.within(pause, deposed).await.is_some() {
+                if control.catalogue.sleep_while_leading(pause).await {
                     return;
                 }
             }
@@ -48,21 +55,21 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Looks at the cluster once, and begins what should be done; yields how long the core was busy finding that out.
-    async fn heal(self: &Rc<Self>, reign: Reign) -> Result<Duration, ControlError> {
-        self.follow_reports(reign).await?;
+    async fn heal(self, reign: Reign) -> Result<Duration, ControlError> {
+        self.control.groups().follow_reports(reign).await?;
         let basis = (self.catalogue.partition().applied(), self.reports.map().version);
-        let began_ns = self.parts.runtime.now_ns();
+        let began_ns = self.runtime.now_ns();
         if self.survey.is_at_rest(basis, began_ns, |id| self.reports.group(id).is_some()) {
             return Ok(Duration::ZERO);
         }
         let planning = async {
             let view = self.view().await?;
             self.catalogue.check(reign)?;
-            let replace_after_ms = (self.parts.replace_after)().as_millis() as u64;
+            let replace_after_ms = (self.control.replace_after)().as_millis() as u64;
             let plan = plan(&view, &PlacementLimits { replace_after_ms, ..PlacementLimits::default() });
             Ok::<_, ControlError>((view, plan))
         };
-        let (planned, took) = timed(&self.parts.runtime, planning).await;
+        let (planned, took) = timed(self.runtime, planning).await;
         let (view, plan) = planned?;
         if plan.steps.is_empty() && plan.waiting.is_empty() && is_whole(&view) {
             self.survey.rest(basis, began_ns, &view.groups);
@@ -70,14 +77,14 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         self.reports.explain(plan.waiting.iter().map(ToString::to_string).collect());
         let most = STEPS_AT_ONCE.saturating_sub(view.under_way.len());
         for step in plan.steps.into_iter().take(most) {
-            let Some(hold) = self.hold(step.partition(), Some(step)) else { continue };
-            let control = Rc::clone(self);
-            self.parts.runtime.spawn(async move {
+            let Some(hold) = self.control.groups().hold(step.partition(), Some(step)) else { continue };
+            let control = Rc::clone(self.control);
+            self.runtime.spawn(async move {
                 let _end = control.begin_work();
-                let taken = control.take_step(reign, step, &hold).await;
+                let taken = control.repair().take_step(reign, step, &hold).await;
                 // Moving a leader is optional, and may be refused for as long as the partition is busy.
                 if !matches!(step, Step::Lead { .. }) {
-                    control.parts.shard.health().record(Job::Membership, step.partition(), &taken);
+                    control.shard.health().record(Job::Membership, step.partition(), &taken);
                 }
                 if let Err(error) = taken {
                     // The next plan takes it up again, or does without.
@@ -89,7 +96,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         Ok(took)
     }
 
-    async fn take_step(&self, reign: Reign, step: Step, hold: &Hold<D, R>) -> Result<(), StepError> {
+    async fn take_step(self, reign: Reign, step: Step, hold: &Hold) -> Result<(), StepError> {
         let Some(row) = self.catalogue.partition_row(step.partition()).await? else { return Ok(()) };
         let (partition, generation) = (row.id, row.generation);
         let order = match step {
@@ -112,7 +119,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             }
             Step::Lead { member, .. } => Order::Lead(PassLead { partition, generation, to: member }),
         };
-        self.carry_out(reign, &row, &order, hold).await
+        self.control.groups().carry_out(reign, &row, &order, hold).await
     }
 }
 

@@ -124,7 +124,7 @@ impl Reporter {
     }
 
     /// The next report. `news` is what the shard has to say about the groups that it leads.
-    fn report<D: Disk, R: Runtime>(
+    pub fn report<D: Disk, R: Runtime>(
         &mut self,
         shard: &Shard<D, R>,
         news: &LedNews,
@@ -218,7 +218,7 @@ impl Reporter {
     }
 
     /// Takes in the answer to the last report.
-    fn hear(&mut self, upto: u64) {
+    pub fn hear(&mut self, upto: u64) {
         if upto != self.upto {
             return;
         }
@@ -323,78 +323,12 @@ fn next_guide(nodes: &Nodes, own: Place, after: Option<Place>) -> Option<Place> 
 mod tests {
     use super::*;
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
-    use evenkeel_model::catalogue::PartitionRow;
-    use evenkeel_model::{ClusterId, NodeId, encode_item};
-    use evenkeel_partition::{CoreConfig, OUTCOMES_KEPT_NS};
-    use evenkeel_storage::{Engine, EngineConfig, Limits, PageSettings, WalConfig};
+    use evenkeel_model::NodeId;
     use evenkeel_wire::message::NodeAddress;
     use std::cell::RefCell;
 
-    const GENERATION: Generation = Generation(1);
-
     fn place(node: u32) -> Place {
         Place { node: NodeId(node), shard: ShardId(0) }
-    }
-
-    /// A shard that leads partitions 1 to 20.
-    fn shard(runtime: &TestRuntime, disk: &MemoryDisk) -> Shard<MemoryDisk, TestRuntime> {
-        let Place { node, shard } = place(1);
-        let pages = PageSettings {
-            step_bytes: 1 << 20,
-            bytes_max: 1 << 30,
-            cache_bytes: 1 << 20,
-            limits: Limits::default(),
-        };
-        let config = EngineConfig {
-            cluster: ClusterId(1),
-            node,
-            shard,
-            wal: WalConfig::new(8 << 20, 64 << 20),
-            table_bytes_max: 1 << 20,
-            pages,
-            notes_ns: OUTCOMES_KEPT_NS,
-            held_log_bytes: 0,
-        };
-        let opened = runtime.block_on(disk, Engine::open(disk.clone(), runtime.clone(), config));
-        let (engine, recovery) = opened.unwrap();
-        let shard = Shard::open(engine, runtime.clone(), CoreConfig::alone(place(1)), &recovery).unwrap();
-        for id in (1..=20).map(PartitionId) {
-            let row = PartitionRow { id, ..PartitionRow::catalogue(Vec::new()) };
-            runtime.block_on(disk, shard.create(id, &encode_item(&row.to_attributes()))).unwrap();
-            // Answered once it leads.
-            runtime.block_on(disk, shard.serving(id, GENERATION).unwrap().get(&[1])).unwrap();
-        }
-        shard
-    }
-
-    #[test]
-    fn a_group_that_has_changed_is_reported_until_that_is_heard_and_the_others_in_their_turn() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
-        let shard = shard(&runtime, &disk);
-        let (news, mut reporter, mut now_ns) = (shard.led_news(), Reporter::new(place(1), 1), 0);
-        let mut report = |reporter: &mut Reporter| {
-            now_ns += REPORT_EVERY.as_nanos() as u64;
-            let report = reporter.report(&shard, &news, 0, 0, now_ns);
-            let ids = |groups: &[GroupReport]| -> Vec<u64> {
-                groups.iter().map(|group| group.partition.0).collect()
-            };
-            (ids(&report.changed), ids(&report.led), report.load.leaders)
-        };
-        let none = Vec::<u64>::new;
-        let but = |left_out: u64, upto: u64| (1..=upto).filter(|id| *id != left_out).collect::<Vec<_>>();
-        assert_eq!(report(&mut reporter), (none(), but(0, 16), 20));
-        assert_eq!(report(&mut reporter), (none(), vec![17, 18, 19, 20], 20));
-
-        let changed = shard.serving(PartitionId(7), GENERATION).unwrap();
-        runtime.block_on(&disk, changed.reserve_number()).unwrap();
-        assert_eq!(report(&mut reporter), (vec![7], but(7, 17), 20));
-        assert_eq!(report(&mut reporter), (vec![7], vec![18, 19, 20], 20));
-        reporter.hear(reporter.upto);
-        assert_eq!(report(&mut reporter), (none(), but(0, 16), 20));
-
-        runtime.block_on(&disk, shard.drop_partition(PartitionId(9), GENERATION, None)).unwrap();
-        assert_eq!(report(&mut reporter), (none(), vec![17, 18, 19, 20], 19));
-        assert_eq!(report(&mut reporter), (none(), but(9, 17), 19));
     }
 
     #[test]

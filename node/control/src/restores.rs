@@ -15,6 +15,7 @@
 
 use crate::backups::restore_points::tile;
 use crate::catalogue::Reign;
+use crate::control::controller;
 use crate::health::census::copies_wanted;
 use crate::limits::{GROUPS_AT_ONCE, RESTORE_LOOKED_AT_EVERY, RESTORES_FAILED_MAX, RETRY_PAUSE};
 use crate::members::CallError;
@@ -22,9 +23,9 @@ use crate::placement::{NodeView, place_content};
 use crate::registry::reports::KnownNode;
 use crate::tables::features::{Throughputs, malformed, restored_duties};
 use crate::tables::validation::{check_duties, table_name};
-use crate::together::{all, at_most};
-use crate::{Control, ControlError, StepError};
-use evenkeel_host::{Disk, Runtime};
+use crate::{ControlError, StepError};
+use evenkeel_host::Runtime;
+use evenkeel_host::together::{all, at_most};
 use evenkeel_model::catalogue::{
     Duties, OriginRow, PartitionRow, TableRow, TableStatus, loaders, origin_key,
 };
@@ -32,7 +33,6 @@ use evenkeel_model::{NodeId, NodeLife, Part, PartitionId, Place, Seat, Source, T
 use evenkeel_wire::message::{ArchivedRestoreTable, BeginWithContent, Restoring};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
-use std::rc::Rc;
 use std::time::Duration;
 
 /// What the partitions of a new table begin with.
@@ -144,19 +144,20 @@ fn zones_up(nodes: &[KnownNode]) -> usize {
     up.map(|node| node.row.zone.as_str()).collect::<BTreeSet<_>>().len()
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// Makes a table whose partitions begin with content; yields its row as a stored item: ACTIVE, or CREATING if that
-    /// takes longer than `patience`.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn restore_table(
-        self: &Rc<Self>,
+controller! {
+    /// Creates tables from the archive.
+    struct RestoreController { restores: Restores }
+}
+
+impl RestoreController<'_> {
+    /// See [`crate::Control::restore_table`].
+    pub(crate) async fn restore_table(
+        self,
         asked: &ArchivedRestoreTable,
         patience: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        let began_ns = self.parts.runtime.now_ns();
-        let mut table = self.asked_table(&asked.table, (&asked.settings).into())?;
+        let began_ns = self.runtime.now_ns();
+        let mut table = self.control.tables().asked_table(&asked.table, (&asked.settings).into())?;
         table.settings.restored = Some((&asked.restored).into());
         if !asked.duties.is_empty() {
             table.duties =
@@ -169,19 +170,16 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             return Err(ControlError::Invalid(text.to_owned()));
         }
         if !table.duties.is_none() {
-            self.until_duties_are_read(patience).await?;
+            self.control.tables().until_duties_are_read(patience).await?;
         }
         let content = Content { parts, hosts: self.archivists(patience).await? };
-        let waited = Duration::from_nanos(self.parts.runtime.now_ns() - began_ns);
+        let waited = Duration::from_nanos(self.runtime.now_ns() - began_ns);
         let patience = patience.saturating_sub(waited);
-        self.make_table(table, &Throughputs::new(), Some(&content), patience).await
+        self.control.tables().make_table(table, &Throughputs::new(), Some(&content), patience).await
     }
 
-    /// How far the restore of a table is.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn ask_restore(&self, table: &str) -> Result<Restoring, ControlError> {
+    /// See [`crate::Control::ask_restore`].
+    pub(crate) async fn ask_restore(self, table: &str) -> Result<Restoring, ControlError> {
         let name = table_name(table)?;
         let found = self.catalogue.table(&name).await?;
         self.catalogue.reign()?;
@@ -205,43 +203,43 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// The nodes that can take in content, because each of their cores keeps an archive, and those that are away. Whoever
     /// may lead the catalogue must keep one, too: an older program would make such partitions empty.
-    async fn archivists(&self, patience: Duration) -> Result<Vec<NodeView>, ControlError> {
-        let began_ns = self.parts.runtime.now_ns();
+    async fn archivists(self, patience: Duration) -> Result<Vec<NodeView>, ControlError> {
+        let began_ns = self.runtime.now_ns();
         loop {
-            let states = self.archive_states().await;
+            let states = self.control.backups().archive_states().await;
             let keeps = |node: NodeId| {
                 let mut own = states.iter().filter(|(core, _)| core.node == node).peekable();
                 own.peek().is_some() && own.all(|(_, state)| state.as_ref().is_ok_and(|state| state.is_on))
             };
-            let mut hosts = self.nodes_to_place_on().await?;
+            let mut hosts = self.control.registry().nodes_to_place_on().await?;
             hosts.retain(|node| match node.life {
                 NodeLife::Up => keeps(node.id),
                 life => life != NodeLife::Joining,
             });
             let is_any_up = hosts.iter().any(|node| node.life == NodeLife::Up);
             let mut members = self.catalogue.partition().redirect().members.places;
-            members.retain(|member| !self.is_away(member.node));
+            members.retain(|member| !self.control.is_away(member.node));
             if is_any_up && members.iter().all(|member| keeps(member.node)) {
                 return Ok(hosts);
             }
             self.catalogue.reign()?;
-            if self.parts.runtime.now_ns() - began_ns >= patience.as_nanos() as u64 {
+            if self.runtime.now_ns() - began_ns >= patience.as_nanos() as u64 {
                 let text = "restoring requires all nodes to run this version with the same [archive] section";
                 return Err(ControlError::Unsupported(text.to_owned()));
             }
-            self.parts.runtime.sleep(RETRY_PAUSE).await;
+            self.runtime.sleep(RETRY_PAUSE).await;
         }
     }
 
     /// Gives a table that is to be made with content an id that was never used, and writes the rows of its partitions, as
-    /// [`Control::lay_out`] does for others.
+    /// `TableController::lay_out` does for others.
     pub(crate) async fn lay_out_content(
-        &self,
+        self,
         reign: Reign,
         table: TableRow,
         content: &Content,
     ) -> Result<(TableRow, Vec<PartitionRow>), ControlError> {
-        let first = self.take_ids(reign, content.parts.len() as u64 + 1).await?;
+        let first = self.catalogue.take_ids(reign, content.parts.len() as u64 + 1).await?;
         let table = TableRow { id: TableId(first), ..table };
         let ranges = content.parts.iter().map(|part| (part.lower.clone(), part.upper.clone()));
         let partitions = place_content(&content.hosts, table.id, first + 1, ranges);
@@ -255,7 +253,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Has all partitions of a table take in their content, and waits until their groups are whole. Yields the table's row as
     /// it is by then.
-    pub(crate) async fn load(self: &Rc<Self>, reign: Reign, table: &TableRow) -> Result<TableRow, StepError> {
+    pub(crate) async fn load(self, reign: Reign, table: &TableRow) -> Result<TableRow, StepError> {
         let loaded = RefCell::default();
         loop {
             let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
@@ -263,9 +261,9 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             let now = now.ok_or_else(|| {
                 StepError::Waiting(format!("table {} is no longer the table being restored", table.name))
             })?;
-            let nodes = self.reports.nodes(self.parts.runtime.now_ns());
+            let nodes = self.reports.nodes(self.runtime.now_ns());
             let copies = copies_wanted(&nodes);
-            let look = Look { table: now, copies, lost: self.given_up(), loaded: &loaded };
+            let look = Look { table: now, copies, lost: self.control.cleanup().given_up(), loaded: &loaded };
             let mut state = self.load_groups(reign, &look).await?;
             if state.whole < state.loaded && zones_up(&nodes) < copies {
                 // A group takes its second and third member in together.
@@ -276,18 +274,16 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 return Ok(look.table);
             }
             self.restores.under_way.borrow_mut().insert(look.table.name, state);
-            if self.closing.get() {
+            if self.control.is_closing() {
                 return Err(StepError::Waiting("the next catalogue leader resumes the restore".to_owned()));
             }
             self.catalogue.check(reign)?;
-            // Nobody waits for the end of a pause when somebody else leads the catalogue.
-            let deposed = self.catalogue.partition().until_leading(false);
-            self.parts.runtime.within(RESTORE_LOOKED_AT_EVERY, deposed).await;
+            self.catalogue.sleep_while_leading(RESTORE_LOOKED_AT_EVERY).await;
         }
     }
 
     /// Does what each partition of a table needs next, and tells how far all of them are.
-    async fn load_groups(self: &Rc<Self>, reign: Reign, look: &Look<'_>) -> Result<Restoring, StepError> {
+    async fn load_groups(self, reign: Reign, look: &Look<'_>) -> Result<Restoring, StepError> {
         let rows = self.catalogue.partitions_of(&look.table).await?;
         let origins = self.catalogue.origins().await?;
         let origins: BTreeMap<_, _> = origins.iter().map(|row| (row.partition, row.source)).collect();
@@ -305,14 +301,14 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Does what a partition needs next that begins with content, and tells how far it is.
     async fn load_group(
-        self: &Rc<Self>,
+        self,
         reign: Reign,
         look: &Look<'_>,
         row: &PartitionRow,
         source: Source,
     ) -> Result<Stage, StepError> {
         let is_alone = row.founders.len() == 1;
-        if !is_alone && self.leader_of(row).await.is_ok() {
+        if !is_alone && self.control.groups().leader_of(row).await.is_ok() {
             self.begin_without_third(reign, &look.table, row.id).await?;
             return Ok(Stage::Whole);
         }
@@ -345,7 +341,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Has a founder of a partition take its content in; yields what it says until it has.
     async fn take_in(
-        &self,
+        self,
         reign: Reign,
         row: &PartitionRow,
         at: Place,
@@ -357,8 +353,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         // Only who leads the catalogue can read this. In a later reign the partition may have been dropped.
         self.catalogue.check(reign)?;
         let order = BeginWithContent { partition: row.id, store, row: &stored, source };
-        let _one = self.members_at_once.acquire().await.expect("it is never closed");
-        match self.parts.members.begin_with_content(at, &order).await {
+        let _one = self.control.groups().permit().await;
+        match self.control.members.begin_with_content(at, &order).await {
             Ok(()) => Ok(None),
             Err(CallError::UnderWay { message, .. }) => Ok(Some(message)),
             // It has waited for what the archive may lack only for now.
@@ -372,32 +368,32 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     /// It is not made before. Their logs may end at different slots, and it has none: with the one that has less it would be
     /// a majority that lacks the rest. Now that somebody leads, both have all.
     async fn begin_without_third(
-        self: &Rc<Self>,
+        self,
         reign: Reign,
         table: &TableRow,
         id: PartitionId,
     ) -> Result<(), StepError> {
-        let _turn = self.turn_of(&table.name).await?;
+        let _turn = self.catalogue.turn_of(&table.name).await?;
         let Some(mut row) = self.catalogue.partition_row(id).await? else { return Ok(()) };
         let third = row.founders.iter().skip(loaders(&row.founders).len());
         // Another one may have taken its place.
         let left = third.filter(|seat| row.replicas.contains(seat));
         row.unmade = left.map(|seat| seat.member).collect();
         self.catalogue.put_begun(reign, &row).await?;
-        self.complete_in_background(reign);
+        self.control.groups().complete_in_background(reign);
         Ok(())
     }
 
     /// Whether the founders of a partition are there that begin with its content. Nobody may have them made a second time:
     /// their group may have changed since its row was written.
-    fn has_content(&self, row: &PartitionRow, look: &Look<'_>) -> bool {
+    fn has_content(self, row: &PartitionRow, look: &Look<'_>) -> bool {
         let is_led = || self.reports.group(row.id).is_some_and(|known| known.generation == row.generation);
         has_grown(row) || look.loaded.borrow().contains(&row.id) || is_led()
     }
 
     /// Has partitions that are to begin with content do so under other numbers, because a core does not have their only
     /// members and may have forgotten them. The others are left in the list.
-    pub(crate) async fn begin_anew(&self, gone: &mut Vec<PartitionId>) -> Result<(), ControlError> {
+    pub(crate) async fn begin_anew(self, gone: &mut Vec<PartitionId>) -> Result<(), ControlError> {
         if gone.is_empty() {
             return Ok(());
         }
@@ -411,17 +407,17 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     /// Has a partition begin anew, on other cores if there are any, because one that was to have it is lost or has forgotten
     /// it. Members that are there all the same are dropped, as are those of tables that are gone.
     async fn begin_elsewhere(
-        self: &Rc<Self>,
+        self,
         reign: Reign,
         table: &TableRow,
         lost: &PartitionRow,
         source: Source,
     ) -> Result<(), StepError> {
         let hosts = self.archivists(Duration::ZERO).await?;
-        let turn = self.turn_of(&table.name).await?;
+        let turn = self.catalogue.turn_of(&table.name).await?;
         self.catalogue.check(reign)?;
         // One for the partition, and one that no table will ever have.
-        let first = self.take_ids(reign, 2).await?;
+        let first = self.catalogue.take_ids(reign, 2).await?;
         let (former, range) = (lost.id, (lost.lower.clone(), lost.upper.clone()));
         // Each number means another core.
         let row =
@@ -434,39 +430,41 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         self.catalogue.put_with_origin(reign, &row, origin, Some((&table, lost))).await?;
         drop(turn);
         self.restores.forgotten.borrow_mut().remove(&former);
-        self.sweep_in_background(reign);
+        self.control.cleanup().sweep_in_background(reign);
         Ok(())
     }
 
     /// Deletes a table that is not restored, because the archive does not have what is wanted.
     pub(crate) async fn give_up_restore(
-        self: &Rc<Self>,
+        self,
         reign: Reign,
         table: &TableRow,
         reason: String,
     ) -> Result<(), ControlError> {
-        let turn = self.turn_of(&table.name).await?;
+        let turn = self.catalogue.turn_of(&table.name).await?;
         let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
         let Some(now) = self.catalogue.table(&table.name).await?.filter(is_same) else { return Ok(()) };
         tracing::error!("restore of table {} failed: {reason}", now.name);
         self.restores.fail(&now.name, reason);
-        let now = self.give_up(reign, now).await?;
+        let now = self.control.tables().give_up(reign, now).await?;
         drop(turn);
-        self.finish_in_background(reign, now, Vec::new());
+        self.control.tables().finish_in_background(reign, now, Vec::new());
         self.forget_origins_in_background(reign);
         Ok(())
     }
 
     /// Deletes what is said of partitions whose tables are not being made any more.
-    pub(crate) fn forget_origins_in_background(self: &Rc<Self>, reign: Reign) {
+    pub(crate) fn forget_origins_in_background(self, reign: Reign) {
         let what = "deleting records of finished restores".to_owned();
-        self.in_background(reign, what, move |control| async move { control.forget_origins(reign).await });
+        self.control.in_background(reign, what, move |control| async move {
+            control.restores().forget_origins(reign).await
+        });
     }
 
-    async fn forget_origins(&self, reign: Reign) -> Result<(), StepError> {
+    async fn forget_origins(self, reign: Reign) -> Result<(), StepError> {
         let needless = {
             // A table that is to be made has partitions before it has a row of its own.
-            let _turn = self.turn().await?;
+            let _turn = self.catalogue.turn().await?;
             let mut origins = self.catalogue.origins().await?;
             if origins.is_empty() {
                 return Ok(());

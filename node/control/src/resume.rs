@@ -1,19 +1,20 @@
 //! What a member does first when it comes to lead the catalogue.
 
+use crate::limits::RETRY_PAUSE;
 use crate::registry::reports::address_of;
 use crate::tables::indexes::has_index_under_way;
 use crate::{Control, ControlError};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::duties::Role;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
 use evenkeel_model::{Generation, TableId};
 use std::collections::HashSet;
 use std::rc::Rc;
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+impl Control {
     /// Finishes what others, or earlier runs, have left half done.
-    pub(super) async fn resume(self: &Rc<Self>) -> Result<(), ControlError> {
-        let turn = self.turn().await?;
+    async fn resume(self: &Rc<Self>) -> Result<(), ControlError> {
+        let turn = self.catalogue.turn().await?;
         let reign = turn.reign;
         let tables = self.catalogue.tables().await?;
         let partitions = self.catalogue.partitions().await?;
@@ -24,13 +25,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let nodes = self.catalogue.nodes().await?;
         self.restores.begin();
         self.survey.begin(self.now_ms());
-        if self.need_archive().await.is_ok() {
-            self.resume_recoveries(reign, &tables).await?;
+        if self.backups().need_archive().await.is_ok() {
+            self.backups().resume_recoveries(reign, &tables).await?;
         }
         let begins_with_content = |row: &PartitionRow| row.generation == Generation::WITH_CONTENT;
         let has_origins = partitions.iter().any(begins_with_content);
         // Before reports are heard: they may speak of halves that have no rows yet.
-        self.resume_splits(reign, &tables, &partitions);
+        self.splits().resume_splits(reign, &tables, &partitions);
         let indexes = tables.iter().flat_map(|table| &table.duties.global);
         let indexes: HashSet<TableId> = indexes.map(|index| index.table).collect();
         // Whoever finishes a table finishes its indexes too.
@@ -43,25 +44,44 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             if table.status != TableStatus::Active {
                 let own = partitions.iter().filter(|partition| partition.table == table.id);
                 let own = own.cloned().collect();
-                self.finish_in_background(reign, table, own);
+                self.tables().finish_in_background(reign, table, own);
             } else if has_index_under_way(&table) {
-                self.see_to_indexes_in_background(reign, &table);
+                self.indexes().see_to_indexes_in_background(reign, &table);
             }
         }
-        self.begin_reports(reign, nodes.clone());
+        self.registry().begin_reports(reign, nodes.clone());
         for node in nodes {
-            self.parts.nodes.hear_of(address_of(&node));
+            self.nodes.hear_of(address_of(&node));
             if node.replaces.is_some() {
-                self.take_over_in_background(reign, node);
+                self.registry().take_over_in_background(reign, node);
             }
         }
-        self.complete_in_background(reign);
-        self.sweep_in_background(reign);
-        self.heal_in_background(reign);
+        self.groups().complete_in_background(reign);
+        self.cleanup().sweep_in_background(reign);
+        self.repair().heal_in_background(reign);
         if has_origins {
-            self.forget_origins_in_background(reign);
+            self.restores().forget_origins_in_background(reign);
         }
-        self.tell_all_settings_in_background(reign);
+        self.tables().tell_all_settings_in_background(reign);
         Ok(())
+    }
+
+    /// Whenever this member comes to lead, finishes what was left half done. Runs until the shard stops.
+    pub(crate) async fn lead(self: Rc<Self>) {
+        let _end = self.begin_work();
+        let retry = self.retry();
+        while self.catalogue.partition().until_leading(true).await {
+            if let Err(error) = self.resume().await {
+                retry.failed(format_args!("starting the control plane: {error}"));
+                self.runtime.sleep(RETRY_PAUSE).await;
+                if self.catalogue.reign().is_ok() {
+                    continue;
+                }
+            }
+            retry.succeeded();
+            if !self.catalogue.partition().until_leading(false).await {
+                return;
+            }
+        }
     }
 }

@@ -14,13 +14,14 @@ pub(crate) mod requests;
 
 use crate::DropGuard;
 use crate::catalogue::Reign;
+use crate::control::controller;
 use crate::groups::reconfiguration::{Hold, Order, waiting};
-use crate::limits::{LEADER_PATIENCE, ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX, SPLIT_WAITS_AFTER};
+use crate::limits::{ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX, SPLIT_WAITS_AFTER};
 use crate::members::CallError;
 use crate::orders;
-use crate::together::all;
-use crate::{Control, ControlError, StepError};
-use evenkeel_host::{Disk, Runtime};
+use crate::{ControlError, StepError};
+use evenkeel_host::Runtime;
+use evenkeel_host::together::all;
 use evenkeel_model::aside::split_key;
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableRow, TableStatus};
 use evenkeel_model::{NodeLife, PartitionId, Seat};
@@ -34,7 +35,7 @@ use std::rc::Rc;
 pub(crate) struct Splits {
     under_way: RefCell<Vec<UnderWay>>,
     /// Whether wishes are being looked at.
-    pub(crate) is_choosing: Cell<bool>,
+    is_choosing: Cell<bool>,
 }
 
 /// A split that is under way.
@@ -72,14 +73,14 @@ impl Splits {
     }
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+controller! {
+    /// Plans and runs partition splits.
+    struct SplitController { splits: Splits }
+}
+
+impl SplitController<'_> {
     /// Goes on with all splits that were planned.
-    pub(crate) fn resume_splits(
-        self: &Rc<Self>,
-        reign: Reign,
-        tables: &[TableRow],
-        partitions: &[PartitionRow],
-    ) {
+    pub(crate) fn resume_splits(self, reign: Reign, tables: &[TableRow], partitions: &[PartitionRow]) {
         for row in partitions {
             let Some(split) = &row.split else { continue };
             // A table that is being deleted takes the halves with it.
@@ -91,36 +92,36 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Has a planned split made. Whoever calls this may hold the group already.
-    pub(crate) fn split_in_background(
-        self: &Rc<Self>,
+    fn split_in_background(
+        self,
         reign: Reign,
         table: &str,
         id: PartitionId,
         split: &PlannedSplit,
-        hold: Option<Hold<D, R>>,
+        hold: Option<Hold>,
     ) {
-        let (control, table, halves) = (Rc::clone(self), table.to_owned(), [split.left, split.right]);
+        let (control, table, halves) = (Rc::clone(self.control), table.to_owned(), [split.left, split.right]);
         self.splits.begin(halves);
-        self.parts.runtime.spawn(async move {
+        self.runtime.spawn(async move {
             let _end = (control.begin_work(), DropGuard(|| control.splits.end(halves)));
-            control.see_through(reign, &table, id, halves, hold).await;
+            control.splits().see_through(reign, &table, id, halves, hold).await;
         });
     }
 
     /// Has a planned split made, however often that has to be tried. Gives up only if another member leads the
     /// catalogue, which then goes on with it.
     async fn see_through(
-        self: &Rc<Self>,
+        self,
         reign: Reign,
         table: &str,
         id: PartitionId,
         halves: [PartitionId; 2],
-        mut hold: Option<Hold<D, R>>,
+        mut hold: Option<Hold>,
     ) {
         let (mut failures, mut pause) = (0, ORDER_AGAIN_AFTER);
-        let retry = self.parts.shard.health().retry(Job::Split, id);
+        let retry = self.control.shard.health().retry(Job::Split, id);
         while let Err(error) = self.try_split(reign, table, id, hold.take()).await {
-            if self.closing.get() || self.catalogue.check(reign).is_err() {
+            if self.control.is_closing() || self.catalogue.check(reign).is_err() {
                 return;
             }
             retry.failed(&error);
@@ -129,27 +130,25 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 tracing::warn!("partition {id} is not split yet: {error}");
                 self.splits.wait(halves);
             }
-            // Nobody waits for the end of a pause when somebody else leads the catalogue.
-            let deposed = self.catalogue.partition().until_leading(false);
-            self.parts.runtime.within(pause, deposed).await;
+            self.catalogue.sleep_while_leading(pause).await;
             pause = (pause * 2).min(ORDER_AGAIN_AFTER_MAX);
         }
     }
 
     /// Tells a group once to split. If the halves are there, they get their rows.
     async fn try_split(
-        self: &Rc<Self>,
+        self,
         reign: Reign,
         table: &str,
         id: PartitionId,
-        hold: Option<Hold<D, R>>,
+        hold: Option<Hold>,
     ) -> Result<(), StepError> {
         let Some((row, split)) = self.still_to_be_split(table, id).await? else { return Ok(()) };
         // Nobody changes the members of the group meanwhile.
-        let hold = hold.or_else(|| self.hold(id, None));
+        let hold = hold.or_else(|| self.control.groups().hold(id, None));
         let _hold = hold.ok_or_else(|| waiting(&row, "its membership is changing"))?;
         let halves = self.order_split(&row, &split).await?;
-        let turn = self.turn_of(table).await?;
+        let turn = self.catalogue.turn_of(table).await?;
         self.catalogue.check(reign)?;
         if self.still_to_be_split(table, id).await?.is_none() {
             return Ok(());
@@ -164,7 +163,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     /// The row of a partition whose split is not done yet; nothing if its table is being deleted, which takes the halves
     /// with it.
     async fn still_to_be_split(
-        &self,
+        self,
         table: &str,
         id: PartitionId,
     ) -> Result<Option<(PartitionRow, PlannedSplit)>, ControlError> {
@@ -183,19 +182,19 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     /// Asks the members of a group one after the other, until the one that leads has split it; yields the rows of the
     /// halves.
     async fn order_split(
-        &self,
+        self,
         row: &PartitionRow,
         split: &PlannedSplit,
     ) -> Result<[PartitionRow; 2], StepError> {
         let PlannedSplit { key, left, right } = split.clone();
         let order = SplitPartition { partition: row.id, generation: row.generation, key, left, right };
         let mut last = waiting(row, "none of its nodes is up");
-        for at in self.may_lead(row) {
-            let parted = if at == self.parts.own {
-                let parted = orders::split_partition(&self.parts.shard, &order, LEADER_PATIENCE).await;
+        for at in self.control.groups().may_lead(row) {
+            let parted = if at == self.control.own {
+                let parted = self.control.shard.split_partition(&order).await;
                 parted.map_err(|unfinished| unfinished.at(at))
             } else {
-                self.parts.members.split_partition(at, &order).await
+                self.control.members.split_partition(at, &order).await
             };
             match parted {
                 Ok(Parted { rows: [one, other] }) => {
@@ -210,15 +209,15 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Has each core say that its members of two halves are there, or make them. Then parts the leads of the halves.
-    fn settle_halves_in_background(self: &Rc<Self>, reign: Reign, halves: [PartitionRow; 2]) {
-        let control = Rc::clone(self);
-        self.parts.runtime.spawn(async move {
+    fn settle_halves_in_background(self, reign: Reign, halves: [PartitionRow; 2]) {
+        let control = Rc::clone(self.control);
+        self.runtime.spawn(async move {
             let _end = control.begin_work();
-            let completed = all(halves.iter().map(|half| control.complete_group(reign, half))).await;
+            let completed = all(halves.iter().map(|half| control.groups().complete_group(reign, half))).await;
             if completed.iter().any(Result::is_err) {
-                control.complete_in_background(reign);
+                control.groups().complete_in_background(reign);
             }
-            if let Err(error) = control.lead_elsewhere(reign, &halves[1]).await {
+            if let Err(error) = control.splits().lead_elsewhere(reign, &halves[1]).await {
                 // Placement evens leads out sooner or later.
                 tracing::debug!(%error, "both child partitions are led by the same core");
             }
@@ -227,8 +226,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Has the member of a new half lead whose core has least to do. Until then it is led where the whole was, like the
     /// other half.
-    async fn lead_elsewhere(self: &Rc<Self>, reign: Reign, half: &PartitionRow) -> Result<(), StepError> {
-        let now_ns = self.parts.runtime.now_ns();
+    async fn lead_elsewhere(self, reign: Reign, half: &PartitionRow) -> Result<(), StepError> {
+        let now_ns = self.runtime.now_ns();
         let traffic = |seat: &Seat| {
             let node = self.reports.node(seat.place.node, now_ns)?;
             let shard = node.shards.get(usize::from(seat.place.shard.0))?;
@@ -240,10 +239,10 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         if traffic(first).is_some_and(|own| own < least) {
             return Ok(());
         }
-        let hold = self.hold(half.id, None);
+        let hold = self.control.groups().hold(half.id, None);
         let hold = hold.ok_or_else(|| waiting(half, "its membership is changing"))?;
         let order = Order::Lead(PassLead { partition: half.id, generation: half.generation, to });
-        self.carry_out(reign, half, &order, &hold).await
+        self.control.groups().carry_out(reign, half, &order, &hold).await
     }
 }
 

@@ -12,13 +12,14 @@ pub(crate) mod settings;
 pub(crate) mod validation;
 
 use crate::catalogue::Reign;
+use crate::control::controller;
 use crate::restores::Content;
 use crate::tables::features::Throughputs;
 use crate::tables::indexes::has_index_under_way;
 use crate::tables::validation::{check_tags, read_schema, table_name, throughput};
-use crate::together::all;
 use crate::{Control, ControlError, Finished, StepError};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::Runtime;
+use evenkeel_host::together::all;
 use evenkeel_model::catalogue::duties::{IndexStatus, index_table};
 use evenkeel_model::catalogue::{
     Duties, FIRST_VERSION, PartitionRow, SettingsChange, TableRow, TableSettings, TableStatus, Throughput,
@@ -30,15 +31,17 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// Creates a table; yields its row as a stored item: ACTIVE, or CREATING if that takes longer than `patience`.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn create_table(
-        self: &Rc<Self>,
+controller! {
+    /// Creates, updates and deletes tables.
+    struct TableController { tables_at_once: Semaphore }
+}
+
+impl TableController<'_> {
+    /// See [`crate::Control::create_table`].
+    pub(crate) async fn create_table(
+        self,
         asked: &ArchivedCreateTable,
         settings: SettingsChange,
         patience: Duration,
@@ -48,8 +51,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// The row of a table that is asked for. It has no id yet.
-    pub(super) fn asked_table(
-        &self,
+    pub(crate) fn asked_table(
+        self,
         asked: &ArchivedCreateTable,
         settings: SettingsChange,
     ) -> Result<TableRow, ControlError> {
@@ -57,22 +60,22 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let name = table_name(&asked.name)?;
         let tags: BTreeMap<String, String> = asked.tags().collect();
         check_tags(&tags)?;
-        let row = new_table(name, schema, throughput(&asked.billing), self.now_ms());
+        let row = new_table(name, schema, throughput(&asked.billing), self.control.now_ms());
         let settings = TableSettings::new(settings);
         Ok(TableRow { deletion_protection: asked.deletion_protection, tags, settings, ..row })
     }
 
-    /// Makes a table with its indexes, unless there is one of its name, and answers as [`Control::create_table`]. It may begin
+    /// Makes a table with its indexes, unless there is one of its name, and answers as [`Self::create_table`]. It may begin
     /// with content.
-    pub(super) async fn make_table(
-        self: &Rc<Self>,
+    pub(crate) async fn make_table(
+        self,
         mut table: TableRow,
         throughputs: &Throughputs,
         content: Option<&Content>,
         patience: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        let began_ns = self.parts.runtime.now_ns();
-        let turn = self.turn_of(&table.name).await?;
+        let began_ns = self.runtime.now_ns();
+        let turn = self.catalogue.turn_of(&table.name).await?;
         let reign = turn.reign;
         match self.catalogue.table(&table.name).await? {
             None => {}
@@ -82,9 +85,9 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             Some(row) => return Err(ControlError::InUse { name: row.name, status: row.status }),
         }
         let writes = async {
-            let mut rows = self.lay_out_indexes(reign, &mut table, throughputs).await?;
+            let mut rows = self.control.indexes().lay_out_indexes(reign, &mut table, throughputs).await?;
             let (table, partitions) = match content {
-                Some(content) => self.lay_out_content(reign, table, content).await?,
+                Some(content) => self.control.restores().lay_out_content(reign, table, content).await?,
                 None => self.lay_out(reign, table).await?,
             };
             rows.push(table.clone());
@@ -100,18 +103,15 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Whether work in the background ends before `patience` has passed since `began_ns`.
-    pub(super) async fn is_finished(&self, finished: Finished, began_ns: u64, patience: Duration) -> bool {
-        let waited = Duration::from_nanos(self.parts.runtime.now_ns() - began_ns);
-        let done = self.parts.runtime.within(patience.saturating_sub(waited), finished).await;
+    async fn is_finished(self, finished: Finished, began_ns: u64, patience: Duration) -> bool {
+        let waited = Duration::from_nanos(self.runtime.now_ns() - began_ns);
+        let done = self.runtime.within(patience.saturating_sub(waited), finished).await;
         done.is_some_and(|done| done.is_ok())
     }
 
-    /// Changes the settings of a table; yields its row as a stored item. Its partitions hear of it soon.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn update_table(
-        self: &Rc<Self>,
+    /// See [`crate::Control::update_table`].
+    pub(crate) async fn update_table(
+        self,
         asked: &ArchivedUpdateTable,
         settings: SettingsChange,
     ) -> Result<Vec<u8>, ControlError> {
@@ -121,17 +121,17 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Changes a table, also in what `full` says of its duties. Yields its row, and what tells when all partitions know a
     /// change, unless that is one of an index.
-    pub(super) async fn change_table(
-        self: &Rc<Self>,
+    async fn change_table(
+        self,
         asked: &ArchivedUpdateTable,
         settings: SettingsChange,
         full: Option<&ArchivedUpdateFullTable>,
     ) -> Result<(TableRow, Option<Finished>), ControlError> {
         let name = table_name(&asked.name)?;
-        let turn = self.turn_of(&name).await?;
+        let turn = self.catalogue.turn_of(&name).await?;
         let reign = turn.reign;
         let mut table = self.active_table(name).await?;
-        let (before, were, now_ms) = (table.for_partitions(), table.duties.clone(), self.now_ms());
+        let (before, were, now_ms) = (table.for_partitions(), table.duties.clone(), self.control.now_ms());
         if let Some(billing) = asked.billing.as_ref() {
             table.pay_by(throughput(billing), now_ms);
         }
@@ -156,7 +156,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             self.tell_settings_in_background(reign, index);
         }
         if full.is_some_and(|full| full.index.is_some()) {
-            self.see_to_indexes_in_background(reign, &table);
+            self.control.indexes().see_to_indexes_in_background(reign, &table);
             return Ok((table, None));
         }
         let told = is_news.then(|| self.tell_settings_in_background(reign, &table));
@@ -164,7 +164,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// The row of a table that is open to requests and changes.
-    pub(super) async fn active_table(&self, name: String) -> Result<TableRow, ControlError> {
+    pub(crate) async fn active_table(self, name: String) -> Result<TableRow, ControlError> {
         match self.catalogue.table(&name).await? {
             None => Err(ControlError::NotFound(name)),
             Some(table) if table.status == TableStatus::Active => Ok(table),
@@ -172,19 +172,11 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         }
     }
 
-    /// Deletes a table; yields its row, DELETING, as a stored item. The table is gone by then, unless that takes longer
-    /// than `patience`.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn delete_table(
-        self: &Rc<Self>,
-        name: &str,
-        patience: Duration,
-    ) -> Result<Vec<u8>, ControlError> {
+    /// See [`crate::Control::delete_table`].
+    pub(crate) async fn delete_table(self, name: &str, patience: Duration) -> Result<Vec<u8>, ControlError> {
         let name = table_name(name)?;
-        let began_ns = self.parts.runtime.now_ns();
-        let turn = self.turn_of(&name).await?;
+        let began_ns = self.runtime.now_ns();
+        let turn = self.catalogue.turn_of(&name).await?;
         let table = self.active_table(name).await?;
         if table.deletion_protection {
             return Err(ControlError::Protected(table.name));
@@ -202,9 +194,9 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Has a table and its indexes be deleted from now on; yields its row. Whoever calls this has the turn of the table, and
     /// then has it finished.
-    pub(super) async fn give_up(&self, reign: Reign, table: TableRow) -> Result<TableRow, ControlError> {
+    pub(crate) async fn give_up(self, reign: Reign, table: TableRow) -> Result<TableRow, ControlError> {
         let table = TableRow { status: TableStatus::Deleting, ..table };
-        let mut rows = self.indexes_of(&table).await?;
+        let mut rows = self.control.indexes().indexes_of(&table).await?;
         rows.iter_mut().for_each(|index| index.status = TableStatus::Deleting);
         rows.push(table.clone());
         self.catalogue.put_tables(reign, &rows).await?;
@@ -212,8 +204,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Makes the shards follow a table's row, then updates the row; the returned receiver tells when that is done.
-    pub(super) fn finish_in_background(
-        self: &Rc<Self>,
+    pub(crate) fn finish_in_background(
+        self,
         reign: Reign,
         table: TableRow,
         partitions: Vec<PartitionRow>,
@@ -222,18 +214,20 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let what = format!("table {}, {}", table.name, table.status.name());
         let partitions: Vec<_> = partitions.into_iter().map(Rc::new).collect();
         let work = Rc::new((table, partitions, Cell::new(Some(tell))));
-        self.in_background(reign, what, move |control| {
+        self.control.in_background(reign, what, move |control| {
             let work = Rc::clone(&work);
             async move {
-                match control.finish(reign, &work.0, &work.1).await {
+                match control.tables().finish(reign, &work.0, &work.1).await {
                     Err(StepError::Lost(_)) => {
-                        if let Some((table, partitions)) = control.lay_out_again(reign, &work.0).await? {
-                            control.finish_in_background(reign, table, partitions);
+                        if let Some((table, partitions)) =
+                            control.tables().lay_out_again(reign, &work.0).await?
+                        {
+                            control.tables().finish_in_background(reign, table, partitions);
                         }
                         return Ok(());
                     }
                     Err(StepError::NoContent(reason)) => {
-                        return Ok(control.give_up_restore(reign, &work.0, reason).await?);
+                        return Ok(control.restores().give_up_restore(reign, &work.0, reason).await?);
                     }
                     finished => finished?,
                 }
@@ -247,20 +241,20 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Makes or deletes a table as its row says, after its indexes.
     async fn finish(
-        self: &Rc<Self>,
+        self,
         reign: Reign,
         table: &TableRow,
         partitions: &[Rc<PartitionRow>],
     ) -> Result<(), StepError> {
         let indexes = table.duties.global.iter().map(|index| index_table(&table.name, &index.name));
-        let finished = all(indexes.map(|index| self.finish_index(reign, index))).await;
+        let finished = all(indexes.map(|index| self.control.indexes().finish_index(reign, index))).await;
         finished.into_iter().collect::<Result<(), StepError>>()?;
         self.finish_alone(reign, table, partitions).await
     }
 
     /// The same for one table without its indexes.
-    pub(super) async fn finish_alone(
-        self: &Rc<Self>,
+    async fn finish_alone(
+        self,
         reign: Reign,
         table: &TableRow,
         partitions: &[Rc<PartitionRow>],
@@ -274,10 +268,10 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 let (table, incomplete) = if partitions.iter().any(has_content) {
                     // Others need not wait until it has its content.
                     drop(one.take());
-                    loaded = self.load(reign, table).await?;
+                    loaded = self.control.restores().load(reign, table).await?;
                     (&loaded, Vec::new())
                 } else {
-                    (table, self.make_groups(reign, partitions).await?)
+                    (table, self.control.groups().make_groups(reign, partitions).await?)
                 };
                 let written = incomplete.iter().map(|row| self.catalogue.put_partition(reign, row));
                 all(written).await.into_iter().collect::<Result<(), _>>()?;
@@ -287,7 +281,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                     self.tell_settings_in_background(reign, &active);
                 }
                 if !incomplete.is_empty() {
-                    self.complete_in_background(reign);
+                    self.control.groups().complete_in_background(reign);
                 }
                 if !table.duties.is_none() {
                     // Others need not wait until each of its groups has a leader.
@@ -295,39 +289,39 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                     self.open_when_told(reign, table).await?;
                 }
             }
-            TableStatus::Deleting => self.remove_table(reign, table).await?,
+            TableStatus::Deleting => self.control.cleanup().remove_table(reign, table).await?,
         }
         Ok(())
     }
 
     /// Opens a table to requests once all its partitions know what they have to do. So there is no write from which nothing
     /// follows.
-    async fn open_when_told(self: &Rc<Self>, reign: Reign, table: &TableRow) -> Result<(), StepError> {
+    async fn open_when_told(self, reign: Reign, table: &TableRow) -> Result<(), StepError> {
         let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
         let what = format!("index, stream and TTL settings of table {name}");
-        let open = move |control: Rc<Control<D, R>>| {
+        let open = move |control: Rc<Control>| {
             let name = Rc::clone(&name);
-            async move { control.tell_and_open(reign, id, &name).await }
+            async move { control.tables().tell_and_open(reign, id, &name).await }
         };
-        match self.until_done(reign, &what, open).await {
+        match self.control.until_done(reign, &what, open).await {
             true => Ok(()),
             false => Err(StepError::Waiting(format!("{what}: left to the next catalogue leader"))),
         }
     }
 
-    async fn tell_and_open(self: &Rc<Self>, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
+    async fn tell_and_open(self, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
         let is_made = |table: &TableRow| table.id == id && table.status == TableStatus::Creating;
         let Some(table) = self.catalogue.table(name).await?.filter(is_made) else { return Ok(()) };
         let active = opened(table.clone());
         self.tell_groups(&active).await?;
-        let _turn = self.turn_of(name).await?;
+        let _turn = self.catalogue.turn_of(name).await?;
         if self.catalogue.table(name).await? != Some(table) {
             return Err(StepError::Waiting(format!("table {name} was modified concurrently")));
         }
         self.catalogue.put_table(reign, &active).await?;
         self.catalogue.put_told(reign, ToldRow { table: id, version: active.version }).await?;
         if has_index_under_way(&active) {
-            self.see_to_indexes_in_background(reign, &active);
+            self.control.indexes().see_to_indexes_in_background(reign, &active);
         }
         Ok(())
     }

@@ -2,23 +2,25 @@
 //!
 //! It stores only sealed secrets, and has no means to open them.
 
-use crate::{Control, ControlError};
-use evenkeel_host::{Disk, Runtime};
+use crate::ControlError;
+use crate::control::controller;
 use evenkeel_model::catalogue::{
     ACCESS_KEY_ID_BYTES_MAX, ACCESS_KEYS_MAX, AccessKeyRow, Rights, SEALED_SECRET_BYTES_MAX, UserRow,
     is_user_name,
 };
 use evenkeel_wire::message::{ArchivedChangeUser, ArchivedNewAccessKey, ArchivedSetUser, ArchivedUserAction};
 
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// Makes, changes or deletes a user; durable when it returns.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn change_user(&self, asked: &ArchivedChangeUser) -> Result<(), ControlError> {
+controller! {
+    /// Creates, updates and deletes users.
+    struct UserController {}
+}
+
+impl UserController<'_> {
+    /// See [`crate::Control::change_user`].
+    pub(crate) async fn change_user(self, asked: &ArchivedChangeUser) -> Result<(), ControlError> {
         let name = user_name(&asked.name)?;
-        let now_ms = self.now_ms();
-        let turn = self.turn().await?;
+        let now_ms = self.control.now_ms();
+        let turn = self.catalogue.turn().await?;
         let present = self.catalogue.user(name).await?;
         match &asked.action {
             ArchivedUserAction::Create(key) => {
@@ -45,16 +47,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         }
     }
 
-    /// Sets what else belongs to a user, or makes one with it; durable when it returns.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn set_user(&self, asked: &ArchivedSetUser) -> Result<(), ControlError> {
+    /// See [`crate::Control::set_user`].
+    pub(crate) async fn set_user(self, asked: &ArchivedSetUser) -> Result<(), ControlError> {
         let name = user_name(&asked.name)?;
         let rights = asked.rights.as_ref().map(|words| Rights::parse(words.iter().map(|word| word.as_str())));
         let rights = rights.transpose().map_err(|error| ControlError::Invalid(error.to_string()))?;
-        let now_ms = self.now_ms();
-        let turn = self.turn().await?;
+        let now_ms = self.control.now_ms();
+        let turn = self.catalogue.turn().await?;
         let mut user = match (self.catalogue.user(name).await?, asked.create.as_ref()) {
             (Some(_), Some(_)) => return Err(ControlError::UserExists(name.to_owned())),
             (None, None) => return Err(ControlError::UserNotFound(name.to_owned())),

@@ -18,7 +18,7 @@ use crate::mistakes;
 use crate::partition::latch::Latch;
 use crate::partition::multi_write::Beside;
 use crate::partition::write::Proposal;
-use crate::partition::{Image, Partition};
+use crate::partition::{Image, component};
 use derived_rows::put_aside;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::aside::{Aside, Margin};
@@ -27,7 +27,7 @@ use evenkeel_model::catalogue::{Duties, PlannedSplit};
 use evenkeel_model::changes::{Head, StreamShard, Turn};
 use evenkeel_model::{ItemError, Place, Slot, TableId, Timestamp};
 use evenkeel_storage::{DUTIES_FROM, Entry, Operation, RangeQuery, Refused};
-use features::Task;
+use features::{Task, Work};
 use head::{Made, parted, renewed};
 use std::rc::Rc;
 
@@ -63,18 +63,23 @@ pub(crate) struct Parting<'a> {
     has_due: bool,
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+component! {
+    /// The change log that feeds global indexes and streams.
+    pub struct ChangeLog { work: Work }
+}
+
+impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     /// Has all copies act by a table's row, as `model::encode_item` made it without tags, unless they know it or a newer
     /// one. Chosen when it returns.
     ///
     /// # Errors
     /// See [`WriteError`]; it may be repeated after any of them. With [`WriteError::Refused`] not all members can follow
     /// yet, or a prepared transaction has to end first.
-    pub async fn renew_table(&self, row: &[u8]) -> Result<(), WriteError> {
+    pub async fn renew_table(self, row: &[u8]) -> Result<(), WriteError> {
         let known = KnownTable::parse(row).map_err(|fault| ItemError::Malformed(fault.0))?;
-        self.lead().await?;
-        let Some(reign) = self.reign() else { return Err(self.redirect().into()) };
-        let latch = self.latches.hold(&self.head_key()).await;
+        self.partition.lead().await?;
+        let reign = self.partition.leader_term()?;
+        let latch = self.partition.latches.hold(&self.head_key()).await;
         let head = match known.row.duties.role {
             Role::Index => None,
             Role::Table | Role::Ledger => self.head(reign).await.map_err(WriteError::from_read)?,
@@ -85,65 +90,60 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             None => self.propose_table(Rc::new(known), head, reign)?,
         };
         drop(latch);
-        self.chosen(Proposal { slot, reign }).await
+        self.partition.life.chosen(Proposal { slot, reign }).await
     }
 
     fn propose_table(
-        &self,
+        self,
         known: Rc<KnownTable>,
         head: Option<Head>,
         reign: u64,
     ) -> Result<Slot, WriteError> {
-        self.check_open()?;
-        if self.reign() != Some(reign) {
-            return Err(self.redirect().into());
-        }
-        if !self.reads_duties() || self.locks.are_features_pinned() {
+        self.partition.check_open()?;
+        self.partition.check_term(reign)?;
+        if !self.reads_duties() || self.partition.locks.are_features_pinned() {
             return Err(Refused::Busy.into());
         }
         let (task, nothing) = (self.work.newest(), Duties::default());
         let before = task.as_ref().map_or(&nothing, |task| &task.table.duties);
+        assert!(task.as_ref().is_none_or(|task| task.table.version < known.row.version), "versions rise");
         let (key, mut next) = (self.head_key(), None);
-        let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
-            next = renewed(head, &self.row, before, &known.row.duties, Made { slot, timestamp });
-            let row = next.as_ref().map(|head| put_aside(key.to_vec(), &head.encode(), slot, timestamp));
-            let operations = row.into_iter().collect();
-            Entry { slot, timestamp, operations, ..Note::Table(known.clone()).entry() }
-        });
-        let slot = proposed.map_err(|refused| self.not_proposed(refused))?;
+        let proposed =
+            self.partition.propose_next(&mut self.partition.group.borrow_mut(), |slot, timestamp| {
+                next =
+                    renewed(head, &self.partition.row, before, &known.row.duties, Made { slot, timestamp });
+                let row = next.as_ref().map(|head| put_aside(key.to_vec(), &head.encode(), slot, timestamp));
+                let operations = row.into_iter().collect();
+                Entry { slot, timestamp, operations, ..Note::Table(known.clone()).entry() }
+            });
+        let slot = proposed.map_err(|refused| self.partition.not_proposed(refused))?;
         let task = Task::new(known.row.clone(), slot);
         if !task.is_of_index() {
             self.work.set_head(next);
-            self.hub.errands.add(self.row.id);
+            self.hub().errands.add(self.id());
         }
         self.work.set(task);
         Ok(slot)
     }
 
-    /// What its table has it do, while this member leads.
-    pub fn table(&self) -> Option<Rc<Task>> {
-        self.reign()?;
-        self.work.newest()
-    }
-
     /// Whether the cores of all members can read what this is about, as far as is known here.
-    pub fn reads_duties(&self) -> bool {
-        let (own, outbox) = (self.hub.config.place, &self.hub.config.outbox);
+    pub fn reads_duties(self) -> bool {
+        let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
         let reads = |&place: &Place| match place == own {
-            true => self.engine.log_version() >= DUTIES_FROM,
+            true => self.engine().log_version() >= DUTIES_FROM,
             false => outbox.reads_duties(place),
         };
-        self.redirect().members.places.iter().all(reads)
+        self.partition.redirect().members.places.iter().all(reads)
     }
 
     /// The slot of the last change, as far as this leader knows: there is none behind it.
-    pub fn feed_end(&self) -> Slot {
+    pub fn feed_end(self) -> Slot {
         self.work.feed_end()
     }
 
     /// The key of the feed's head, which is also that of its latch.
-    pub(crate) fn head_key(&self) -> Rc<[u8]> {
-        Rc::from(self.margin.key(Aside::Head, &[]))
+    fn head_key(self) -> Rc<[u8]> {
+        Rc::from(self.partition.margin.key(Aside::Head, &[]))
     }
 
     /// The head as last proposed; nothing if there is no feed. The first one in a reign waits until everything is applied
@@ -151,22 +151,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn head(&self, reign: u64) -> Result<Option<Head>, ReadError> {
-        let is_over = || self.reign() != Some(reign);
-        if is_over() {
-            return Err(self.redirect().into());
-        }
+    pub async fn head(self, reign: u64) -> Result<Option<Head>, ReadError> {
+        self.partition.check_term(reign)?;
         if let Some(head) = self.work.head() {
             return Ok(head);
         }
-        let slot = self.engine.end(self.row.id).slot;
-        if self.chosen(Proposal { slot, reign }).await.is_err() {
-            return Err(self.redirect().into());
+        let slot = self.engine().end(self.id()).slot;
+        if self.partition.life.chosen(Proposal { slot, reign }).await.is_err() {
+            return Err(self.partition.redirect().into());
         }
-        let image = self.newest(&self.head_key()).await?.image;
-        if is_over() {
-            return Err(self.redirect().into());
-        }
+        let image = self.partition.newest(&self.head_key()).await?.image;
+        self.partition.check_term(reign)?;
         // Somebody else may have read it before, and changed it.
         if let Some(head) = self.work.head() {
             return Ok(head);
@@ -181,30 +176,30 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ///
     /// # Errors
     /// See [`WriteError`].
-    pub async fn change_head(&self, reign: u64, change: impl FnOnce(&mut Head)) -> Result<(), WriteError> {
+    pub async fn change_head(self, reign: u64, change: impl FnOnce(&mut Head)) -> Result<(), WriteError> {
         let key = self.head_key();
-        let latch = self.latches.hold(&key).await;
+        let latch = self.partition.latches.hold(&key).await;
         let head = self.head(reign).await.map_err(WriteError::from_read)?;
-        let mut head = head.unwrap_or_else(|| Head { feed: self.row.id.0, ..Head::default() });
+        let mut head = head.unwrap_or_else(|| Head { feed: self.id().0, ..Head::default() });
         change(&mut head);
         let beside = Beside { put: vec![(key.to_vec(), head.encode())], ..Beside::default() };
-        let proposal = self.propose_many(&[], beside, reign)?;
+        let proposal = self.partition.propose_many(&[], beside, reign)?;
         drop(latch);
-        self.chosen(proposal).await
+        self.partition.life.chosen(proposal).await
     }
 
     /// Deletes changes, in an entry that the engine takes even when it is full. Chosen when it returns.
     ///
     /// # Errors
     /// See [`WriteError`].
-    pub async fn trim(&self, reign: u64, gone: Vec<Turn>) -> Result<(), WriteError> {
+    pub async fn trim(self, reign: u64, gone: Vec<Turn>) -> Result<(), WriteError> {
         if gone.is_empty() {
             return Ok(());
         }
-        let delete = gone.into_iter().map(|turn| self.margin.key(Aside::Change, &turn.to_bytes()));
+        let delete = gone.into_iter().map(|turn| self.partition.margin.key(Aside::Change, &turn.to_bytes()));
         let beside = Beside { delete: delete.collect(), ..Beside::default() };
-        let proposal = self.propose_many(&[], beside, reign)?;
-        self.chosen(proposal).await
+        let proposal = self.partition.propose_many(&[], beside, reign)?;
+        self.partition.life.chosen(proposal).await
     }
 
     /// Applied changes from a turn on, all of a slot or none. The page ends with the slot that brings it to `rows_max` or to
@@ -213,22 +208,21 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// # Errors
     /// See [`ReadError`].
     pub async fn changes(
-        &self,
+        self,
         from: Turn,
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<ChangePage, ReadError> {
-        self.has_content()?;
-        let mut page = ChangePage { rows: Vec::new(), applied: self.applied() };
-        let upper = self.margin.rows(Aside::Change).1;
-        let (mut lower, mut bytes) = (self.margin.key(Aside::Change, &from.to_bytes()), 0);
+        self.partition.has_content()?;
+        let mut page = ChangePage { rows: Vec::new(), applied: self.partition.applied() };
+        let upper = self.partition.margin.rows(Aside::Change).1;
+        let (mut lower, mut bytes) = (self.partition.margin.key(Aside::Change, &from.to_bytes()), 0);
         loop {
             // One row more tells whether the last slot is whole.
             let items_max = rows_max.saturating_add(1);
             let upper = Some(upper.clone());
             let query = RangeQuery { lower, upper, reverse: false, items_max, bytes_max: usize::MAX };
-            let read = self.engine.range(self.row.id, query).await;
-            let read = read.map_err(|error| self.cannot_read(error))?;
+            let read = self.partition.read_rows(query).await?;
             let end = read.items.last().map(|(key, _)| key.clone());
             for (key, image) in read.items {
                 let turn = self.turn_of(&key)?;
@@ -253,18 +247,20 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(page)
     }
 
-    fn turn_of(&self, key: &[u8]) -> Result<Turn, ReadError> {
-        let turn = self.margin.parse(key).and_then(|(_, rest)| Turn::from_bytes(rest));
+    fn turn_of(self, key: &[u8]) -> Result<Turn, ReadError> {
+        let turn = self.partition.margin.parse(key).and_then(|(_, rest)| Turn::from_bytes(rest));
         Ok(turn.ok_or_else(|| ItemError::Malformed("invalid change record key".to_owned()))?)
     }
 
     /// Adds the changes of entries that are not applied, for a test.
-    fn add_unchosen(&self, page: &mut ChangePage) -> Result<(), ReadError> {
-        for slot in page.applied.next().0..=self.engine.end(self.row.id).slot.0 {
-            let Some((entry, _)) = self.engine.entry(self.row.id, Slot(slot)) else { continue };
+    fn add_unchosen(self, page: &mut ChangePage) -> Result<(), ReadError> {
+        for slot in page.applied.next().0..=self.engine().end(self.id()).slot.0 {
+            let Some((entry, _)) = self.engine().entry(self.id(), Slot(slot)) else {
+                continue;
+            };
             for operation in entry.operations {
                 if let Operation::Put { key, image } = operation
-                    && let Some((Aside::Change, _)) = self.margin.parse(&key)
+                    && let Some((Aside::Change, _)) = self.partition.margin.parse(&key)
                 {
                     page.rows.push((self.turn_of(&key)?, image));
                 }
@@ -275,7 +271,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Takes note of what a global index has of the feed, and how many bytes of changes it lacks.
-    pub fn note_sent(&self, index: TableId, upto: Slot, unsent_bytes: u64) {
+    pub fn note_sent(self, index: TableId, upto: Slot, unsent_bytes: u64) {
         self.work.note_sent(index, upto, unsent_bytes);
     }
 
@@ -283,9 +279,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ///
     /// # Errors
     /// [`ReadError::NotCaughtUp`] before the head is read in this reign, [`ReadError::NotLeader`].
-    pub fn feed_report(&self) -> Result<Option<FeedReport>, ReadError> {
-        if self.may_read().is_none() {
-            return Err(self.redirect().into());
+    pub fn feed_report(self) -> Result<Option<FeedReport>, ReadError> {
+        if self.partition.may_read().is_none() {
+            return Err(self.partition.redirect().into());
         }
         match self.work.newest() {
             Some(task) if !task.is_of_index() => self.work.report().ok_or(ReadError::NotCaughtUp),
@@ -294,10 +290,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// What is kept behind the last entry of the log.
-    fn kept_in_log(&self) -> Kept {
-        let (id, mut kept) = (self.row.id, self.group.borrow().kept.clone());
-        for slot in self.applied().next().0..=self.engine.end(id).slot.0 {
-            let entry = self.engine.entry(id, Slot(slot));
+    fn kept_in_log(self) -> Kept {
+        let (id, mut kept) = (self.id(), self.partition.group.borrow().meta.kept.clone());
+        for slot in self.partition.applied().next().0..=self.engine().end(id).slot.0 {
+            let entry = self.engine().entry(id, Slot(slot));
             if let Some(Ok(Some(note))) = entry.as_ref().map(|(entry, _)| Note::of(entry)) {
                 kept.pass(&note);
             }
@@ -309,16 +305,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ///
     /// # Errors
     /// See [`WriteError`].
-    pub(crate) async fn ready_to_part(&self) -> Result<Parting<'_>, WriteError> {
+    pub(crate) async fn ready_to_part(self) -> Result<Parting<'a>, WriteError> {
         if !self.work.is_any() && self.kept_in_log().is_none() {
             return Ok(Parting::default());
         }
-        let latch = self.latches.hold(&self.head_key()).await;
-        let Some(reign) = self.reign() else { return Err(self.redirect().into()) };
+        let latch = self.partition.latches.hold(&self.head_key()).await;
+        let reign = self.partition.leader_term()?;
         let head = self.head(reign).await.map_err(WriteError::from_read)?;
         let task = self.work.newest();
         if task.as_ref().is_some_and(|task| task.is_of_index()) {
-            self.know_cursors().await?;
+            self.partition.index_writer().know_cursors().await?;
         }
         let expires = task.is_some_and(|task| task.table.duties.expiry.is_some());
         let has_due = expires || self.kept_in_log().standing.has_tokens;
@@ -328,7 +324,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// The rows of the last entry: the halves find theirs in their margins. The group is being changed meanwhile, so nothing
     /// here may look at it.
     pub(crate) fn last_rows(
-        &self,
+        self,
         parting: &Parting<'_>,
         split: &PlannedSplit,
         slot: Slot,
@@ -336,15 +332,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ) -> Vec<Operation> {
         let right = Margin::of(&split.key);
         let made = Made { slot, timestamp };
-        let heads = parted(parting.head.clone(), &self.row, split, parting.has_due, made);
-        let heads = heads.into_iter().zip([&self.margin, &right]);
+        let heads = parted(parting.head.clone(), &self.partition.row, split, parting.has_due, made);
+        let heads = heads.into_iter().zip([&self.partition.margin, &right]);
         let row = |(head, margin): (Option<Head>, &Margin)| {
             Some(put_aside(margin.key(Aside::Head, &[]), &head?.encode(), slot, timestamp))
         };
         let mut rows: Vec<Operation> = heads.filter_map(row).collect();
-        if !self.errs(mistakes::CURSORS_LOST_IN_SPLIT) {
-            rows.extend(self.cursor_rows(&right, slot, timestamp));
-        }
+        rows.extend(self.partition.index_writer().cursor_rows(&right, slot, timestamp));
         rows
     }
 }

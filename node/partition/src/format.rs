@@ -3,4 +3,5 @@
 pub(crate) mod bytes;
 pub(crate) mod features;
 pub(crate) mod membership;
+pub(crate) mod metadata;
 pub(crate) mod note;

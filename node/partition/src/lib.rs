@@ -37,6 +37,10 @@ mod split;
 mod transactions;
 mod ttl;
 
+pub use changelog::backfill::Walked;
+pub use changelog::cursors::{Batch, IndexWriter};
+pub use changelog::features::Task;
+pub use changelog::{ChangeLog, ChangePage, FeedReport};
 pub use cluster_clock::{ClusterClock, FUTURE_AFTER_NS};
 pub use error::{CreateError, OpenError, ReadError, RecoverError, Redirect, Stopped, WriteError};
 pub use evenkeel_storage::attributed;
@@ -47,17 +51,18 @@ pub use hub::CoreConfig;
 pub use hub::roster::LedNews;
 pub use hub::witness::LogWord;
 pub use message::{Body, CoreMessage, GroupMessage, Marked, Outbox, Piece, SnapshotEnd};
-pub use partition::{
-    Action, Batch, Change, ChangePage, Counts, Due, FaultKind, FeedReport, Finding, Outcome, Page, Partition,
-    Preparation, PreparedAs, Progress, RangeRequest, Sizes, State, Swept, Task, Terms, Together, Walked,
-    Written,
-};
-pub use partition::{Fate, PreparedItem};
+pub use partition::{Change, Counts, Outcome, Page, Partition, RangeRequest, Sizes, State, Terms, Written};
+pub use replication::membership::Reconfiguration;
+pub use replication::progress::Progress;
 pub use scrub::referee::{Agreed, Answer, Referee};
-pub use scrub::{Comparison, Difference};
+pub use scrub::{Comparison, Difference, Scrub};
 pub use sessions::{OUTCOMES_BYTES_MAX, OUTCOMES_KEPT_NS, RequestToken};
 pub use shard::Shard;
 pub use shard::broken::BrokenCopy;
 pub use shard::failures::Failing;
 pub use shard::load::DiskUse;
+pub use split::parent::Splitter;
 pub use split::row_of;
+pub use transactions::prepared_row::{Fate, PreparedItem};
+pub use transactions::{Action, FaultKind, Finding, Preparation, PreparedAs, Together, Transactions};
+pub use ttl::{Due, Swept, Ttl};

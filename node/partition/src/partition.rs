@@ -1,9 +1,10 @@
 //! One member of one partition's group: what it is, its state, and who waits for what.
 //!
-//! `write.rs` is its write path, `read.rs` its read path; what consensus asks is done in `replication.rs`.
+//! It has the write path (`write.rs`) and the read path (`read.rs`). Everything else is a component (`components.rs`).
 
 pub(crate) mod batch;
 pub(crate) mod closed_time;
+mod components;
 pub(crate) mod encoding;
 pub(crate) mod entry_size;
 pub(crate) mod key_watch;
@@ -12,52 +13,42 @@ pub(crate) mod lifecycle;
 pub(crate) mod local_index;
 pub(crate) mod multi_write;
 pub(crate) mod read;
-pub(crate) mod reign;
 pub(crate) mod scan;
-pub(crate) mod waiters;
 pub(crate) mod write;
 
-pub use crate::changelog::backfill::Walked;
-pub use crate::changelog::cursors::Batch;
-pub use crate::changelog::features::Task;
-pub use crate::changelog::{ChangePage, FeedReport};
-pub use crate::replication::progress::Progress;
-pub use crate::transactions::prepared_row::{Fate, PreparedItem};
-pub use crate::transactions::{Action, FaultKind, Finding, Preparation, PreparedAs, Together};
-pub use crate::ttl::{Due, Swept};
+pub(crate) use components::component;
 pub use read::{Counts, Page, RangeRequest};
 pub(crate) use write::Proposal;
 pub use write::{Change, Outcome, Sizes, Terms, Written};
 
 use crate::changelog::cursors::Cursors;
-use crate::changelog::features::Work;
+use crate::changelog::features::{Task, Work};
 use crate::error::{Redirect, Stopped, WriteError};
+use crate::format::note::Note;
+use crate::health::Health;
 use crate::hub::Hub;
 use crate::hub::roster::Stand;
 use crate::mistakes;
 use crate::partition::latch::Latches;
 use crate::replication::journal::Journal;
-use crate::replication::{Backlogs, Group};
+use crate::replication::{Backlogs, Group, Places, Surroundings};
 use crate::scrub::Comparing;
-use crate::snapshot::Pins;
 use crate::snapshot::receiver::Fetch;
+use crate::snapshot::sender::Pins;
 use crate::transactions::locks::Locks;
 use evenkeel_host::{Disk, Mistake, Runtime};
 use evenkeel_model::aside::Margin;
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::changes::Turn;
-use evenkeel_model::{Ballot, HybridClock, Slot, Timestamp};
-use evenkeel_paxos::{Facts, Input, MemberId, MemberKind, Standing, Token};
+use evenkeel_model::{Ballot, Generation, HybridClock, PartitionId, Slot, Timestamp};
+use evenkeel_paxos::{Facts, Input, MemberId, MemberKind, Replica, Standing, Time, Token};
 use evenkeel_storage::{self as storage, Engine, Mark};
 use key_watch::Noted;
 use lifecycle::Life;
-use reign::Reign;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::{Rc, Weak};
 use std::task::Poll;
 use std::time::Duration;
-use waiters::Waiters;
 
 /// A stored item's bytes.
 pub(crate) type Image = Rc<[u8]>;
@@ -96,9 +87,7 @@ pub struct Partition<D: Disk, R: Runtime> {
     /// How the core's roster says that the group stands; nothing if this member is none of the core's.
     pub(crate) stand: Cell<Option<Stand>>,
     clock: Cell<HybridClock>,
-    applied_slot: Cell<Slot>,
     pub(crate) life: Life,
-    pub(crate) reign: Reign,
     pub(crate) latches: Latches,
     /// Where it keeps rows of its own.
     pub(crate) margin: Margin,
@@ -108,15 +97,10 @@ pub struct Partition<D: Disk, R: Runtime> {
     pub(crate) cursors: Cursors,
     /// Items that wait for the decision of a transaction, while it leads.
     pub(crate) locks: Locks,
-    /// Before this turn its feed has no changes any more.
-    pub(crate) trimmed: Cell<Turn>,
-    /// Before this one there were records of the table's stream, which are too old to be there.
-    pub(crate) outdated: Cell<Turn>,
-    pub(crate) waiters: Waiters,
-    pub(crate) fetching: RefCell<Option<Fetch>>,
-    pub(crate) comparing: RefCell<Comparing>,
-    pub(crate) pins: Pins<D, R>,
-    pub(crate) backlogs: Backlogs<D, R>,
+    fetching: RefCell<Option<Fetch>>,
+    comparing: RefCell<Comparing>,
+    pins: Pins<D, R>,
+    backlogs: Backlogs<D, R>,
     pub(crate) noted: Noted,
     /// Requests for items, since it was opened.
     requests: Cell<u64>,
@@ -151,17 +135,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             group: RefCell::new(group),
             stand: Cell::default(),
             clock: Cell::new(HybridClock::after(last_timestamp)),
-            applied_slot: Cell::new(applied),
-            life: Life::default(),
-            reign: Reign::default(),
+            life: Life::new(applied),
             latches: Latches::default(),
             margin,
             work: Work::default(),
             cursors: Cursors::default(),
             locks: Locks::default(),
-            trimmed: Cell::default(),
-            outdated: Cell::default(),
-            waiters: Waiters::default(),
             fetching: RefCell::default(),
             comparing: RefCell::default(),
             pins: Pins::default(),
@@ -170,7 +149,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             requests: Cell::default(),
         });
         // A group with one member elects itself at once.
-        partition.tell(if sole { Input::Campaign } else { Input::Tick });
+        partition.replication().tell(if sole { Input::Campaign } else { Input::Tick });
         partition
     }
 
@@ -188,26 +167,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         &self.margin
     }
 
-    /// Takes no more writes, and lets every watcher go: the partition is about to be dropped, or the
-    /// shard to stop.
-    pub(crate) fn close(&self) {
-        self.life.close();
-        self.waiters.wake_all();
-    }
-
     /// Nothing more is written: the log is full to its last block, or the partition has been dropped.
     pub(crate) fn halt(&self, refused: &storage::Refused) {
         self.hub.roster.borrow_mut().halted.insert(self.row.id);
-        self.halt_with(WriteError::Refused(refused.clone()));
+        self.life.halt_with(WriteError::Refused(refused.clone()));
     }
 
     pub(crate) fn halt_because(&self, reason: &storage::WalFailed) {
-        self.halt_with(WriteError::Log(reason.clone()));
-    }
-
-    pub(crate) fn halt_with(&self, error: WriteError) {
-        self.life.halt_with(error);
-        self.waiters.wake_all();
+        self.life.halt_with(WriteError::Log(reason.clone()));
     }
 
     /// Whether it has stopped because the engine refused what its group had decided.
@@ -218,24 +185,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
     }
 
-    pub(crate) fn wake_readers(&self) {
-        self.waiters.wake_readers();
-    }
-
     /// Takes note of whether this member leads now.
     pub(crate) fn leadership_changed(&self, leads: bool) {
-        self.reign.change(leads && !self.is_split(), self.applied());
+        self.life.set_leading(leads);
         if self.stand.get().is_some() {
             // The ballot is another one, also if this member has led before.
             self.hub.roster.borrow_mut().tell(self.row.id);
         }
-        self.waiters.wake_all();
-    }
-
-    /// Takes note that the log is applied up to a slot.
-    pub(crate) fn set_applied(&self, slot: Slot) {
-        self.applied_slot.set(slot);
-        self.waiters.applied(slot);
     }
 
     /// Takes note of a timestamp in the log: the next one made here is greater.
@@ -272,7 +228,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Hands leadership over, if this member has it.
     pub fn transfer(&self, to: Option<MemberId>) {
-        self.tell(Input::Transfer { to });
+        self.replication().tell(Input::Transfer { to });
     }
 
     /// Hands leadership over, if this member has it and there is another one that can take it; returns whether it did.
@@ -299,7 +255,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Hands leadership to a member, if this one has it and the other one could lead at once; returns whether it did.
     /// It declines while that would restart a snapshot transfer.
     pub fn pass_lead(&self, to: MemberId) -> bool {
-        let may_lead = !self.is_transferring() && {
+        let may_lead = !self.catch_up().is_transferring() && {
             let group = self.group.borrow();
             group.replica.is_heir(to, self.hub.now(), &self.surroundings(&group.places))
         };
@@ -311,7 +267,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Stands for election.
     pub fn campaign(&self) {
-        self.tell(Input::Campaign);
+        self.replication().tell(Input::Campaign);
     }
 
     /// Whether others have long reported that they reach a leader which this member cannot reach.
@@ -341,27 +297,18 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether there is a leader that can answer, as far as this member knows.
     pub fn is_led(&self) -> bool {
-        if self.reign.leads() { self.may_read().is_some() } else { self.redirect().leader.is_some() }
+        if self.life.leads() { self.may_read().is_some() } else { self.redirect().leader.is_some() }
     }
 
     /// The stretch of uninterrupted leadership that this member is in, if it leads.
     pub fn reign(&self) -> Option<u64> {
-        self.reign.leads().then(|| self.reign.number())
+        self.life.leads().then(|| self.life.term())
     }
 
     /// Waits until this member leads, or does not; true unless the partition closes before.
     pub async fn until_leading(&self, leads: bool) -> bool {
-        poll_fn(|context| {
-            if self.is_closed() {
-                return Poll::Ready(false);
-            }
-            if self.reign.leads() == leads {
-                return Poll::Ready(true);
-            }
-            self.waiters.await_change(context.waker());
-            Poll::Pending
-        })
-        .await
+        self.life.until(|| self.is_closed() || self.life.leads() == leads).await;
+        !self.is_closed()
     }
 
     /// Waits until this member leads or knows who does, not longer than `patience`.
@@ -376,7 +323,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             if redirect.leader.is_some() || has_ended {
                 return Poll::Ready(redirect);
             }
-            self.waiters.await_leader(context.waker());
+            self.life.await_leader(context.waker());
             Poll::Pending
         });
         self.hub.runtime.within(patience, led).await.unwrap_or_else(|| self.redirect())
@@ -403,7 +350,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.life.halt();
         let sole = self.redirect().members.places.len() == 1;
         if !sole {
-            self.halt_with(WriteError::Unknown);
+            self.life.halt_with(WriteError::Unknown);
         }
     }
 
@@ -429,6 +376,88 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The slot applied last.
     pub fn applied(&self) -> Slot {
-        self.applied_slot.get()
+        self.life.applied()
+    }
+
+    pub(crate) fn weak(&self) -> Weak<Partition<D, R>> {
+        self.this.clone()
+    }
+
+    /// Starts a task whose panics are attributed to this partition.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        self.hub.runtime.spawn(storage::attributed(self.row.id, task));
+    }
+
+    /// The current leader term, or a redirect if this replica does not lead.
+    pub(crate) fn leader_term(&self) -> Result<u64, Redirect> {
+        self.reign().ok_or_else(|| self.redirect())
+    }
+
+    /// Fails with a redirect unless this replica still leads in `term`.
+    pub(crate) fn check_term(&self, term: u64) -> Result<(), Redirect> {
+        if self.reign() == Some(term) { Ok(()) } else { Err(self.redirect()) }
+    }
+
+    pub(crate) fn surroundings<'a>(&'a self, places: &'a Places) -> Surroundings<'a, R> {
+        let row = self.row();
+        Surroundings { hub: &self.hub, places, id: row.id, generation: row.generation }
+    }
+
+    /// The time, as far as this group needs it: a group with one member rests on no support.
+    pub(crate) fn now(&self, replica: &Replica) -> Time {
+        if replica.is_sole() { Time(0) } else { self.hub.now() }
+    }
+
+    /// The version of the members of its group, as far as this one knows. It rises with each change.
+    pub fn members_version(&self) -> u32 {
+        self.group.borrow().replica.configuration().version
+    }
+
+    /// The greatest ballot that this member has promised: its own while it leads.
+    pub fn ballot(&self) -> Ballot {
+        self.group.borrow().replica.promised()
+    }
+
+    /// Whether it is over because of a split. Its halves are here in a moment, and answer in its place.
+    pub fn is_split(&self) -> bool {
+        self.life.is_split()
+    }
+
+    /// Whether something is wrong with the content here.
+    pub fn is_damaged(&self) -> bool {
+        let group = self.group.borrow();
+        group.places.is_damaged(group.replica.member().id, self.hub.now())
+    }
+
+    /// Whether the disk had no room for the content that this member has to copy.
+    pub fn lacks_room(&self) -> bool {
+        self.life.lacks_room()
+    }
+
+    /// What its table has it do, while this member leads.
+    pub fn table(&self) -> Option<Rc<Task>> {
+        self.reign()?;
+        self.work.newest()
+    }
+
+    /// The problems of this replica's shard.
+    pub fn health(&self) -> &Rc<Health> {
+        &self.hub.health
+    }
+
+    /// The halves into which the last entry of its log splits it, whether that is known to be chosen or not.
+    pub fn halves_in_log(&self) -> Option<[(PartitionId, Generation); 2]> {
+        if let Some(split) = &self.group.borrow().split {
+            return Some(split.ids());
+        }
+        let id = self.row.id;
+        let (entry, _) = self.engine.entry(id, self.engine.end(id).slot)?;
+        Note::split(&entry).filter(|split| split.ends(id)).map(|split| split.ids())
+    }
+
+    /// Whether only one member with a tree is up, and the log replica runs out of room for what the others lack. Such a
+    /// group needs another copy before all others.
+    pub fn needs_copy_soon(&self) -> bool {
+        self.retention().is_crowded()
     }
 }

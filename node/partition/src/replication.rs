@@ -15,7 +15,6 @@ pub(crate) mod membership;
 pub(crate) mod messages;
 pub(crate) mod parking;
 pub(crate) mod progress;
-pub(crate) mod reconfiguration;
 pub(crate) mod retention;
 pub(crate) mod status;
 pub(crate) mod takeover;
@@ -27,21 +26,18 @@ pub(crate) use log_reader::Turns;
 pub(crate) use messages::payload_bytes;
 pub(crate) use retention::Retained;
 
-use crate::format::features::Kept;
-use crate::format::membership::Membership;
+use crate::format::metadata::Metadata;
 use crate::format::note::Note;
 use crate::hub::elections::Seeker;
 use crate::message::SnapshotEnd;
 use crate::mistakes;
-use crate::partition::Partition;
+use crate::partition::{Partition, component};
 use crate::replication::journal::Writes;
 use crate::scrub::marks::Marks;
-use crate::sessions::{RequestToken, Sessions};
-use crate::settings;
+use crate::sessions::RequestToken;
 use crate::split::Split;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
-use evenkeel_model::catalogue::PartitionSettings;
 use evenkeel_paxos::{
     Action, Anchor, EntryKind, Facts, Input, MemberId, Message, Output, Record, Replica, Standing, Time,
     Token, Vote,
@@ -75,9 +71,7 @@ pub(crate) struct Group {
     held: VecDeque<(Token, MemberId, Message, Vec<Vote>)>,
     durable: Token,
     pub places: Places,
-    pub sessions: Sessions,
-    pub settings: PartitionSettings,
-    pub kept: Kept,
+    pub meta: Metadata,
     pub marks: Marks,
     /// The last entry of the log, once it is applied: the partition goes on in its halves.
     pub split: Option<Box<Split>>,
@@ -98,15 +92,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    pub fn new(
-        replica: Replica,
-        places: Places,
-        sessions: Sessions,
-        settings: PartitionSettings,
-        kept: Kept,
-        marks: Marks,
-        retained: Retained,
-    ) -> Group {
+    pub fn new(replica: Replica, places: Places, meta: Metadata, marks: Marks, retained: Retained) -> Group {
         Group {
             replica,
             out: Output::default(),
@@ -120,9 +106,7 @@ impl Group {
             held: VecDeque::new(),
             durable: Token(0),
             places,
-            sessions,
-            settings,
-            kept,
+            meta,
             marks,
             split: None,
             retained,
@@ -163,6 +147,7 @@ impl Group {
 
     /// Ends the pause; yields what has become durable meanwhile.
     pub fn resume(&mut self) -> Option<Token> {
+        assert!(self.paused, "a snapshot is installed while consensus is paused");
         self.paused = false;
         self.deferred.take()
     }
@@ -180,12 +165,12 @@ impl Group {
     /// snapshot. Log replicas know no outcomes; besides, only an injected mistake leaves them out.
     pub fn state(&self, with_outcomes: bool) -> Rc<[u8]> {
         if self.is_log_replica() {
-            return state_of(self.retained.members(), &Sessions::default(), &self.settings, &self.kept);
+            return self.meta.without_sessions().encode(self.retained.members());
         }
         let membership = self.places.membership(self.replica.configuration());
         match with_outcomes {
-            true => state_of(&membership, &self.sessions, &self.settings, &self.kept),
-            false => state_of(&membership, &Sessions::default(), &self.settings, &self.kept),
+            true => self.meta.encode(&membership),
+            false => self.meta.without_sessions().encode(&membership),
         }
     }
 
@@ -223,34 +208,27 @@ pub(crate) fn anchor(position: Position) -> Anchor {
     Anchor { slot: position.slot, checksum: position.checksum }
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
-    pub(crate) fn surroundings<'a>(&'a self, places: &'a Places) -> Surroundings<'a, R> {
-        let row = self.row();
-        Surroundings { hub: &self.hub, places, id: row.id, generation: row.generation }
-    }
+component! {
+    /// Drives consensus: persists, sends and applies log entries.
+    pub(crate) struct Replication { group: RefCell<Group> }
+}
 
-    /// The time, as far as this group needs it: a group with one member rests on no support.
-    pub(crate) fn now(&self, replica: &Replica) -> Time {
-        if replica.is_sole() { Time(0) } else { self.hub.now() }
-    }
-
+impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Tells consensus something, and does what it asks.
-    pub(crate) fn tell(&self, input: Input<'_>) {
+    pub(crate) fn tell(self, input: Input<'_>) {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
         if group.paused {
             return;
         }
-        let now = self.now(&group.replica);
-        let facts = self.surroundings(&group.places);
-        group.replica.step(now, input, &facts, &mut group.out);
+        self.step(group, input);
         self.perform(group);
     }
 
     /// Proposes an entry that the engine lets in, to be sent at the end of this turn. Nothing has been done if it is
     /// refused.
     pub(crate) fn propose_entry(
-        &self,
+        self,
         group: &mut Group,
         entry: Entry,
         checksum: u128,
@@ -260,8 +238,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         group.incoming.clear();
         group.incoming.push(Some(entry));
         group.incoming_from = slot;
-        let now = self.now(&group.replica);
-        let facts = self.surroundings(&group.places);
+        let now = self.partition.now(&group.replica);
+        let facts = self.partition.surroundings(&group.places);
         let (replica, out) = (&mut group.replica, &mut group.out);
         let proposed = match last {
             Some(split) => replica.end_with(now, split.members.configuration, checksum, &facts, out),
@@ -274,13 +252,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         assert_eq!(first, slot, "a proposal follows the end of the log");
         self.perform(group);
         if !group.replica.is_sole() && !std::mem::replace(&mut group.is_unsent, true) {
-            self.journal.send_later(self.this());
+            self.partition.journal.send_later(self.partition.this());
         }
         Ok(())
     }
 
     /// Does what a step has asked, and what follows from that.
-    fn perform(&self, group: &mut Group) {
+    fn perform(self, group: &mut Group) {
         let mut out = std::mem::take(&mut group.out);
         loop {
             let actions = std::mem::take(&mut out.actions);
@@ -289,20 +267,22 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             }
             out.actions = actions;
             out.clear();
-            self.advance_backlogs(group);
+            self.partition.catch_up().advance_backlogs(group);
             let Some((to, after, upto)) = group.loads.pop_front() else { break };
             self.load(group, to, after, upto, &mut out);
         }
         group.out = out;
         group.incoming.clear();
-        self.count_held(group);
+        self.partition.retention().count_held(group);
         self.set_alarm(group);
         self.tell_stand(group);
-        self.wake_readers();
+        self.partition.life.wake_readers();
     }
 
-    fn act(&self, group: &mut Group, action: &Action, out: &Output) {
-        if self.is_split() && !matches!(action, Action::Send { message: Message::Commit { .. }, .. }) {
+    fn act(self, group: &mut Group, action: &Action, out: &Output) {
+        if self.partition.is_split()
+            && !matches!(action, Action::Send { message: Message::Commit { .. }, .. })
+        {
             // The others are to hear that the log has ended, and nothing else.
             return;
         }
@@ -322,28 +302,32 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             Action::Committed { chosen } => self.advance(group, chosen.slot),
             Action::Leadership { leads, .. } => self.led(group, *leads),
             Action::Load { to, after, upto } => group.loads.push_back((*to, *after, *upto)),
-            Action::NeedSnapshot { from, base } => self.fetch_snapshot(group, *from, *base),
-            Action::Blocked { .. } => self.life.block(),
-            Action::Removed => self.life.remove(),
+            Action::NeedSnapshot { from, base } => {
+                self.partition.receiver().fetch_snapshot(group, *from, *base)
+            }
+            Action::Blocked { .. } => self.partition.life.block(),
+            Action::Removed => self.partition.life.remove(),
         }
     }
 
-    fn persist(&self, group: &mut Group, token: Token, record: &Record, votes: &[Vote]) {
-        if self.life.is_halted() {
+    fn persist(self, group: &mut Group, token: Token, record: &Record, votes: &[Vote]) {
+        if self.partition.life.is_halted() {
             return;
         }
-        if self.engine.log_failure().is_some() {
+        if self.engine().log_failure().is_some() {
             // The log takes nothing more, so it no longer holds what consensus believes. Writes that wait for it hear
             // why it stopped.
-            self.life.halt();
+            self.partition.life.halt();
         }
-        let id = self.row().id;
+        let id = self.id();
         // A start lets go of what the log says is chosen, so a log replica says no more than what it has let go of.
-        let known = |chosen: Slot| if group.is_log_replica() { self.engine.applied(id).slot } else { chosen };
+        let known = |chosen: Slot| {
+            if group.is_log_replica() { self.engine().applied(id).slot } else { chosen }
+        };
         let written = match *record {
-            Record::Promise { ballot } => self.engine.promise(id, ballot),
+            Record::Promise { ballot } => self.engine().promise(id, ballot),
             Record::Accept { ballot, after, chosen } if votes.is_empty() => {
-                self.engine.accepted(id, ballot, position(after), known(chosen).min(after.slot))
+                self.engine().accepted(id, ballot, position(after), known(chosen).min(after.slot))
             }
             Record::Accept { after, chosen, .. } => {
                 let chosen = known(chosen);
@@ -352,13 +336,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             Record::Begin { base, configuration } => self.write_begin(group, base, &configuration),
         };
         match written {
-            Ok(durable) => self.journal.push(self.this(), token, durable),
-            Err(refused) => self.halt(&refused),
+            Ok(durable) => self.partition.journal.push(self.partition.this(), token, durable),
+            Err(refused) => self.partition.halt(&refused),
         }
     }
 
     fn write_entries(
-        &self,
+        self,
         group: &mut Group,
         after: Slot,
         chosen: Slot,
@@ -370,25 +354,26 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             slot = slot.next();
             let entry = group.payload(slot, vote);
             let entry = Entry { ballot: vote.ballot, chosen: chosen.min(slot), ..entry };
-            self.observe(entry.timestamp);
+            self.partition.observe(entry.timestamp);
             if entry.lasting {
-                group.places.learn_from(&self.hub, self.row().id, &entry);
+                group.places.learn_from(self.hub(), self.id(), &entry);
             }
             // Writes complete in order: the last one speaks for all.
-            drop(durable.replace(self.engine.append(self.row().id, entry, vote.checksum)?));
+            drop(durable.replace(self.engine().append(self.id(), entry, vote.checksum)?));
         }
         Ok(durable.expect("there is at least one"))
     }
 
     /// Applies what is chosen, and wakes everybody who waits for it.
-    fn advance(&self, group: &mut Group, slot: Slot) {
+    fn advance(self, group: &mut Group, slot: Slot) {
         // If the log has stopped or refused an entry, there is nothing to apply.
-        if slot <= self.applied() || self.life.is_halted() || self.life.rests() {
+        if slot <= self.partition.applied() || self.partition.life.is_halted() || self.partition.life.rests()
+        {
             return;
         }
         if group.is_log_replica() {
-            self.set_applied(slot);
-            self.let_go(group);
+            self.partition.life.set_applied(slot);
+            self.partition.retention().let_go(group);
         } else {
             self.apply(group, slot);
         }
@@ -397,35 +382,36 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The next support messages tell the others what this member has to announce.
-    fn announce(&self, group: &mut Group) {
+    fn announce(self, group: &mut Group) {
         group.announcements = ANNOUNCEMENTS;
-        self.hub.announce(self.row().id);
+        self.hub().announce(self.id());
     }
 
     /// Applies what is chosen to the content.
-    fn apply(&self, group: &mut Group, slot: Slot) {
-        self.extend_backlogs(slot);
+    fn apply(self, group: &mut Group, slot: Slot) {
+        assert!(!group.is_log_replica(), "a log replica has no items");
+        self.partition.catch_up().extend_backlogs(slot);
         while let Some(mark) = self.apply_to_mark(group, slot) {
-            self.reach_mark(group, mark, slot);
+            self.partition.scrub().reach_mark(group, mark, slot);
         }
-        self.set_applied(slot);
-        let most = self.engine.remember(self.row().id, group.sessions.bytes() as u64);
-        group.sessions.shrink(usize::try_from(most).unwrap_or(usize::MAX));
-        self.keep_back(group);
+        self.partition.life.set_applied(slot);
+        let most = self.engine().remember(self.id(), group.meta.sessions.bytes() as u64);
+        group.meta.sessions.shrink(usize::try_from(most).unwrap_or(usize::MAX));
+        self.partition.retention().keep_back(group);
         if group.split.is_some() {
-            self.end(group);
+            self.partition.splitter().end(group);
         }
     }
 
     /// Applies up to `slot`, or only to the next mark, which it yields.
-    fn apply_to_mark(&self, group: &mut Group, slot: Slot) -> Option<Slot> {
+    fn apply_to_mark(self, group: &mut Group, slot: Slot) -> Option<Slot> {
         let leads = group.leads();
-        let Group { sessions, settings, kept, pending_tokens, marks, split, .. } = group;
+        let Group { meta: Metadata { sessions, settings, kept }, pending_tokens, marks, split, .. } = group;
         let mut mark = None;
-        self.engine.apply(self.row().id, slot, |entry| {
+        self.engine().apply(self.id(), slot, |entry| {
             marks.pass(entry);
-            self.noted.pass(entry);
-            self.hub.absent_keys.borrow_mut().invalidate(self.row().id, entry);
+            self.partition.noted.pass(entry);
+            self.hub().absent_keys.borrow_mut().invalidate(self.id(), entry);
             let note = Note::of(entry).expect("it was read when it came");
             match &note {
                 Some(Note::Token(note)) => {
@@ -442,7 +428,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 }
                 Some(next @ (Note::Table(_) | Note::Standing(_))) => {
                     if kept.pass(next) && leads {
-                        self.hub.errands.add(self.row().id);
+                        self.hub().errands.add(self.id());
                     }
                     sessions.pass(entry.timestamp);
                 }
@@ -451,20 +437,20 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             mark = (note == Some(Note::Mark)).then_some(entry.slot);
             if mark.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        sessions.shrink(self.hub.config.outcomes_bytes_max);
+        sessions.shrink(self.hub().config.outcomes_bytes_max);
         mark
     }
 
     /// Applies what was chosen while this member rested, if it did.
-    pub(crate) fn end_rest(&self, group: &mut Group) {
-        if self.life.end_rest() {
+    pub(crate) fn end_rest(self, group: &mut Group) {
+        if self.partition.life.end_rest() {
             let chosen = group.replica.chosen().slot;
             self.advance(group, chosen);
         }
     }
 
     /// Leadership was won or lost.
-    fn led(&self, group: &mut Group, leads: bool) {
+    fn led(self, group: &mut Group, leads: bool) {
         if leads {
             self.end_rest(group);
         }
@@ -472,59 +458,60 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if leads {
             self.adopt(group);
         }
-        self.leadership_changed(leads);
+        self.partition.leadership_changed(leads);
     }
 
-    pub(crate) fn set_alarm(&self, group: &mut Group) {
+    pub(crate) fn set_alarm(self, group: &mut Group) {
         let sole = group.replica.is_sole();
-        let wake = group.replica.wake().filter(|_| !sole && !self.life.is_halted());
+        let wake = group.replica.wake().filter(|_| !sole && !self.partition.life.is_halted());
         if wake.is_none() || group.leads() {
-            self.hub.settle(self.row().id);
+            self.hub().timers.settle(self.id(), || self.hub().now());
         }
         // Its halves are to take its place at once.
-        let wake = if self.is_split() { Some(Time(0)) } else { wake };
+        let wake = if self.partition.is_split() { Some(Time(0)) } else { wake };
         if wake != group.alarm {
-            self.hub.set_alarm(self.row().id, group.alarm, wake);
+            self.hub().timers.set_alarm(self.id(), group.alarm, wake);
             group.alarm = wake;
         }
     }
 
     /// Where this group stands among those that want to elect a leader; nothing if this member leads.
-    pub(crate) fn seeker(&self) -> Option<Seeker> {
+    pub(crate) fn seeker(self) -> Option<Seeker> {
         let group = self.group.borrow();
         if group.leads() {
             return None;
         }
-        let (facts, now) = (self.surroundings(&group.places), self.hub.now());
+        let (facts, now) = (self.partition.surroundings(&group.places), self.hub().now());
         let (own, configuration) = (group.replica.member().id, group.replica.configuration());
         let is_heard = |id: MemberId| id == own || facts.given(id).live(now);
         let place = configuration.ids().iter().position(|&id| id == own).unwrap_or(usize::MAX);
-        Some(Seeker { is_hopeless: !group.replica.may_elect(is_heard), place, id: self.row().id })
+        Some(Seeker { is_hopeless: !group.replica.may_elect(is_heard), place, id: self.id() })
     }
 
     /// The time that this group asked for has come.
-    pub(crate) fn on_alarm(&self) {
+    pub(crate) fn on_alarm(self) {
         self.group.borrow_mut().alarm = None;
         self.tell(Input::Tick);
     }
 
     /// Support began or lapsed with a core on which a member of this group lives.
-    pub(crate) fn on_liveness(&self) {
+    pub(crate) fn on_liveness(self) {
         let waits = {
             let group = self.group.borrow();
             // A member that waits for its turn to stand for election is told when the turn comes.
-            !group.leads() && group.alarm.is_some_and(|at| at <= self.hub.now())
+            !group.leads() && group.alarm.is_some_and(|at| at <= self.hub().now())
         };
         if !waits {
             self.tell(Input::Liveness);
-            self.repeat_held();
+            self.partition.retention().repeat_held();
         }
     }
 
     /// What a leader announces may be lost each time, or overtake the entry. So a follower whose last entries are not known to
     /// be chosen asks, and does not rest before it knows.
-    fn ask_what_is_chosen(&self, group: &mut Group) -> bool {
-        let Some((leader, question)) = group.replica.question().filter(|_| !self.life.is_halted()) else {
+    fn ask_what_is_chosen(self, group: &mut Group) -> bool {
+        let Some((leader, question)) = group.replica.question().filter(|_| !self.partition.life.is_halted())
+        else {
             return false;
         };
         self.send_body(group, leader, messages::plain(question));
@@ -534,14 +521,20 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Called after a round of announcements; returns whether another one is wanted. After the last one the group is
     /// idle.
-    pub(crate) fn announced(&self) -> bool {
+    pub(crate) fn announced(self) -> bool {
         let mut group = self.group.borrow_mut();
         group.announcements = group.announcements.saturating_sub(1);
         if group.announcements == 0 && !self.ask_what_is_chosen(&mut group) {
             group.rest();
-            self.engine.rest(self.row().id);
+            self.engine().rest(self.id());
         }
         group.announcements > 0
+    }
+
+    /// Passes an input to consensus. The caller then performs the resulting actions.
+    fn step(self, group: &mut Group, input: Input<'_>) {
+        let (now, facts) = (self.partition.now(&group.replica), self.partition.surroundings(&group.places));
+        group.replica.step(now, input, &facts, &mut group.out);
     }
 }
 
@@ -556,7 +549,7 @@ impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
         let now = self.now(&group.replica);
         let facts = self.surroundings(&group.places);
         group.replica.send_proposed(now, &facts, &mut group.out);
-        self.perform(group);
+        self.replication().perform(group);
     }
 
     fn untold(&self) -> &Cell<Option<Token>> {
@@ -564,7 +557,7 @@ impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
     }
 
     fn persisted(&self, token: Token) {
-        let _attribution = evenkeel_storage::Attribution::enter(self.row().id);
+        let _attribution = evenkeel_storage::Attribution::enter(self.row.id);
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
         if group.paused {
@@ -572,52 +565,22 @@ impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
             return;
         }
         group.durable = group.durable.max(token);
-        let now = self.now(&group.replica);
-        let facts = self.surroundings(&group.places);
-        group.replica.step(now, Input::Persisted { token }, &facts, &mut group.out);
+        self.replication().step(group, Input::Persisted { token });
         while group.held.front().is_some_and(|held| held.0 <= token) {
             let (_, to, message, votes) = group.held.pop_front().expect("looked at on the line above");
             let next = group.held.front().filter(|next| next.0 <= token && next.1 == to);
             let is_superfluous = next.is_some_and(|next| messages::says_all_of(&next.2, &message));
             // Once its records are gone, a member no longer answers for them.
             if !is_superfluous && !self.life.is_halted() {
-                self.send(group, to, &message, &votes);
+                self.replication().send(group, to, &message, &votes);
             }
         }
-        self.perform(group);
+        self.replication().perform(group);
     }
 
     fn failed(&self, reason: &WalFailed) {
         self.halt_because(reason);
     }
-}
-
-/// Members, outcomes, settings and what else is kept, in their written form.
-pub(crate) fn state_of(
-    membership: &Membership,
-    sessions: &Sessions,
-    settings: &PartitionSettings,
-    kept: &Kept,
-) -> Rc<[u8]> {
-    let mut to = crate::format::bytes::Writer::default();
-    membership.write(&mut to);
-    sessions.write(&mut to);
-    to.u8(settings::VERSION);
-    settings::write(settings, &mut to);
-    kept.write(&mut to);
-    Rc::from(&to.bytes[..])
-}
-
-/// The same from what was written down with a snapshot. Earlier programs wrote no settings.
-pub(crate) fn read_state(state: &[u8]) -> Option<(Membership, Sessions, PartitionSettings, Kept)> {
-    let mut from = crate::format::bytes::Reader::new(state);
-    let (membership, sessions) = (Membership::read(&mut from)?, Sessions::read(&mut from)?);
-    let settings = match from.u8() {
-        None => PartitionSettings::default(),
-        Some(settings::VERSION) => settings::read(&mut from)?,
-        Some(_) => return None,
-    };
-    Some((membership, sessions, settings, Kept::read(&mut from)?))
 }
 
 /// The image that a write with a token left: its item comes first, whatever follows from it.

@@ -18,15 +18,17 @@ pub(crate) mod referee;
 pub(crate) mod repair;
 
 use crate::message::{Body, Marked};
-use crate::partition::Partition;
+use crate::partition::{Partition, component};
 use crate::replication::Group;
 use crate::scrub::referee::{Agreed, REFEREE_PATIENCE};
+use crate::shard::Shard;
 use evenkeel_host::{Disk, DiskError, FileId, Runtime};
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::MemberId;
 use evenkeel_storage::space::{self, PageKind, PageReference};
 use evenkeel_storage::tree::compare::{KeyRange, PageSource, Side, differences};
-use evenkeel_storage::{Mark, MarkedTree, TreeError, attributed};
+use evenkeel_storage::{Mark, MarkedTree, TreeError};
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -83,6 +85,40 @@ pub struct Comparison {
     pub failure: Option<String>,
 }
 
+/// What the consistency checks of a core have found, and how many replicas were repaired.
+#[derive(Default)]
+pub(crate) struct ScrubResults {
+    /// Completed comparisons, and the differences that they found.
+    compared: Cell<(u64, u64)>,
+    /// Differences that have not been reported yet.
+    differences: RefCell<Vec<Difference>>,
+    agreed: referee::Agreements,
+    mended: Cell<u64>,
+}
+
+impl ScrubResults {
+    pub fn record_repair(&self) {
+        self.mended.update(|count| count + 1);
+    }
+}
+
+impl<D: Disk, R: Runtime> Shard<D, R> {
+    /// How often damaged content was replaced by a whole copy, since the start.
+    pub fn mended_count(&self) -> u64 {
+        self.core.hub.scrub.mended.get()
+    }
+
+    /// How often members led from here were compared with the others, and how many were found to differ.
+    pub fn comparison_counts(&self) -> (u64, u64) {
+        self.core.hub.scrub.compared.get()
+    }
+
+    /// The differences between members that were found since this was last asked.
+    pub fn take_differences(&self) -> Vec<Difference> {
+        self.core.hub.scrub.differences.take()
+    }
+}
+
 /// What a member knows of comparing.
 #[derive(Default)]
 pub(crate) struct Comparing {
@@ -98,10 +134,15 @@ pub(crate) struct Comparing {
     is_timed: bool,
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+component! {
+    /// Compares the content of the replicas.
+    pub struct Scrub { comparing: RefCell<Comparing> }
+}
+
+impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     /// Begins to compare all members, if this one leads and no comparison is under way; yields the comparison's number.
-    pub fn compare(&self) -> Option<u64> {
-        if !self.group.borrow().leads() {
+    pub fn compare(self) -> Option<u64> {
+        if !self.partition.group.borrow().leads() {
             return None;
         }
         self.begin_comparing(None);
@@ -109,55 +150,58 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The last comparison that this member has begun.
-    pub fn comparison(&self) -> Comparison {
+    pub fn comparison(self) -> Comparison {
         self.comparing.borrow().last.clone()
     }
 
     /// A merge will end at this mark, which the leader has reached: sums are compared there.
-    pub(crate) fn compare_at(&self, group: &Group, mark: Slot) {
-        if self.compared_members(group).len() > 1 || self.hub.config.referee.is_some() {
+    fn compare_at(self, group: &Group, mark: Slot) {
+        if self.compared_members(group).len() > 1 || self.hub().config.referee.is_some() {
             self.begin_comparing(Some(mark));
         }
     }
 
-    fn begin_comparing(&self, mark: Option<Slot>) {
+    fn begin_comparing(self, mark: Option<Slot>) {
         let mut comparing = self.comparing.borrow_mut();
         if !std::mem::replace(&mut comparing.is_under_way, true) {
             comparing.last = Comparison { number: comparing.last.number + 1, ..Comparison::default() };
-            let comparer =
-                Comparer { partition: Rc::downgrade(&self.this()), runtime: self.hub.runtime.clone() };
-            self.hub.runtime.spawn(attributed(self.row().id, async move { comparer.run(mark).await }));
+            let comparer = Comparer { partition: self.partition.weak(), runtime: self.hub().runtime.clone() };
+            self.partition.spawn(async move { comparer.run(mark).await });
         }
     }
 
     /// This member, and the others that it hears of and does not know to be damaged.
-    fn compared_members(&self, group: &Group) -> Vec<MemberId> {
-        let mut members = self.whole_members(group);
+    fn compared_members(self, group: &Group) -> Vec<MemberId> {
+        let mut members = self.partition.repair().whole_members(group);
         members.push(group.replica.member().id);
         members
     }
 
     /// What this member held at its last mark; the tree too, if it is kept.
-    fn last_marked(&self) -> Marked {
-        let id = self.row().id;
-        let mark = self.engine.last_mark(id).unwrap_or_default();
-        let kept = self.engine.marked_tree(id).filter(|tree| tree.mark == mark);
-        let passed = if self.engine.may_reach_mark(id) { mark.slot } else { self.applied() };
+    fn last_marked(self) -> Marked {
+        let id = self.id();
+        let mark = self.engine().last_mark(id).unwrap_or_default();
+        let kept = self.engine().marked_tree(id).filter(|tree| tree.mark == mark);
+        let passed = if self.engine().may_reach_mark(id) { mark.slot } else { self.partition.applied() };
         Marked { mark, root: kept.and_then(|tree| tree.root), passed }
     }
 
     /// Tells the comparing leader what this member held at its last mark.
-    pub(crate) fn tell_mark(&self, to: MemberId, keep: bool) {
+    pub(crate) fn tell_mark(self, to: MemberId, keep: bool) {
         if keep {
             self.keep_marks();
         } else {
             self.let_go_of_marks();
         }
-        self.send_body(&self.group.borrow(), to, Body::Marked(self.last_marked()));
+        self.partition.replication().send_body(
+            &self.partition.group.borrow(),
+            to,
+            Body::Marked(self.last_marked()),
+        );
     }
 
     /// A member says what it held at its last mark.
-    pub(crate) fn hear_of_mark(&self, from: MemberId, marked: Marked) {
+    pub(crate) fn hear_of_mark(self, from: MemberId, marked: Marked) {
         let mut comparing = self.comparing.borrow_mut();
         if comparing.is_under_way {
             comparing.marked.retain(|(member, _)| *member != from);
@@ -166,7 +210,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// A page of another member's tree has come.
-    pub(crate) fn take_page(&self, bytes: Rc<[u8]>) {
+    pub(crate) fn take_page(self, bytes: Rc<[u8]>) {
         let mut comparing = self.comparing.borrow_mut();
         if comparing.is_under_way {
             comparing.page = Some(bytes);
@@ -174,39 +218,39 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Keeps the trees of marks for a while from now on.
-    fn keep_marks(&self) {
-        self.engine.keep_marks(self.row().id);
+    fn keep_marks(self) {
+        self.engine().keep_marks(self.id());
         let mut comparing = self.comparing.borrow_mut();
-        comparing.kept_until_ns = self.hub.runtime.now_ns().saturating_add(KEPT_NS);
+        comparing.kept_until_ns = self.hub().runtime.now_ns().saturating_add(KEPT_NS);
         if !std::mem::replace(&mut comparing.is_timed, true) {
-            let (this, runtime) = (Rc::downgrade(&self.this()), self.hub.runtime.clone());
-            self.hub.runtime.spawn(let_go_in_time(this, runtime));
+            let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
+            self.hub().runtime.spawn(let_go_in_time(this, runtime));
         }
     }
 
-    fn let_go_of_marks(&self) {
+    fn let_go_of_marks(self) {
         self.comparing.borrow_mut().kept_until_ns = 0;
-        self.engine.let_go_of_marks(self.row().id);
+        self.engine().let_go_of_marks(self.id());
     }
 
     /// Sends a page of a tree that is kept.
-    pub(crate) fn send_page(&self, to: MemberId, page: PageReference, kind: PageKind) {
-        let Some(tree) = self.engine.marked_tree(self.row().id) else { return };
+    pub(crate) fn send_page(self, to: MemberId, page: PageReference, kind: PageKind) {
+        let Some(tree) = self.engine().marked_tree(self.id()) else { return };
         self.keep_marks();
-        let this = self.this();
-        self.hub.runtime.spawn(attributed(self.row().id, async move {
+        let this = self.partition.this();
+        self.partition.spawn(async move {
             // The leader will ask again, and then give up.
             let Ok(page) = tree.page(page, kind).await else { return };
-            this.send_body(&this.group.borrow(), to, Body::Page(Rc::from(&page[..])));
-        }));
+            this.replication().send_body(&this.group.borrow(), to, Body::Page(Rc::from(&page[..])));
+        });
     }
 
     /// A leader has found that the content here is wrong. If its own is wrong too, it hands over leadership at once, and
     /// that may be heard of before this.
-    pub(crate) fn hear_of_difference(&self, from: MemberId) {
-        let is_member = self.group.borrow().replica.configuration().contains(from);
+    pub(crate) fn hear_of_difference(self, from: MemberId) {
+        let is_member = self.partition.group.borrow().replica.configuration().contains(from);
         if is_member {
-            self.engine.found_different(self.row().id);
+            self.engine().found_different(self.id());
         }
     }
 }
@@ -215,10 +259,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 async fn let_go_in_time<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R) {
     loop {
         let Some(this) = partition.upgrade() else { return };
-        let (until_ns, now_ns) = (this.comparing.borrow().kept_until_ns, runtime.now_ns());
+        let (until_ns, now_ns) = (this.scrub().comparing.borrow().kept_until_ns, runtime.now_ns());
         if until_ns <= now_ns {
-            this.comparing.borrow_mut().is_timed = false;
-            return this.let_go_of_marks();
+            this.scrub().comparing.borrow_mut().is_timed = false;
+            return this.scrub().let_go_of_marks();
         }
         drop(this);
         runtime.sleep(Duration::from_nanos(until_ns - now_ns).min(Duration::from_secs(1))).await;
@@ -240,13 +284,14 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     async fn run(&self, mark: Option<Slot>) {
         let compared = self.compare(mark).await;
         let Some(this) = self.partition.upgrade() else { return };
-        let mut comparing = this.comparing.borrow_mut();
+        let mut comparing = this.scrub().comparing.borrow_mut();
+        assert!(comparing.is_under_way, "one comparison runs at a time");
         (comparing.is_under_way, comparing.last.is_over) = (false, true);
         (comparing.marked, comparing.page) = (Vec::new(), None);
         if compared.is_ok() {
             let found = comparing.last.differences.len() as u64;
-            let (compared, differences) = this.hub.compared.get();
-            this.hub.compared.set((compared + 1, differences + found));
+            let (compared, differences) = this.hub.scrub.compared.get();
+            this.hub.scrub.compared.set((compared + 1, differences + found));
         }
         comparing.last.failure = compared.err();
     }
@@ -276,10 +321,10 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             let members = group.replica.configuration().ids().iter();
             let own = group.replica.member().id;
             members.filter(|&&id| id != own).for_each(|&id| {
-                this.send_body(&group, id, Body::MarkWanted { keep: false });
+                this.replication().send_body(&group, id, Body::MarkWanted { keep: false });
             });
             drop(group);
-            this.let_go_of_marks();
+            this.scrub().let_go_of_marks();
         }
         found
     }
@@ -287,7 +332,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     async fn find_differences_in_kept_trees(&self) -> Result<(), Unfinished> {
         for _ in 0..MARKS_MAX {
             self.have_marks_kept().await?;
-            let Some(mark) = self.led()?.mark_now() else {
+            let Some(mark) = self.led()?.scrub().mark_now() else {
                 self.runtime.sleep(ASK_EVERY).await;
                 continue;
             };
@@ -301,12 +346,12 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     /// Tells all members to keep trees from now on, and waits until they must have heard.
     async fn have_marks_kept(&self) -> Result<(), Unfinished> {
         let this = self.led()?;
-        this.keep_marks();
+        this.scrub().keep_marks();
         {
             let group = this.group.borrow();
             let own = group.replica.member().id;
-            for id in this.compared_members(&group).into_iter().filter(|&id| id != own) {
-                this.send_body(&group, id, Body::MarkWanted { keep: true });
+            for id in this.scrub().compared_members(&group).into_iter().filter(|&id| id != own) {
+                this.replication().send_body(&group, id, Body::MarkWanted { keep: true });
             }
         }
         drop(this);
@@ -321,9 +366,9 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         while self.runtime.now_ns() < end_ns {
             let this = self.led()?;
             let own = this.member();
-            let members = this.compared_members(&this.group.borrow());
-            let mut said = std::mem::take(&mut this.comparing.borrow_mut().marked);
-            said.push((own, this.last_marked()));
+            let members = this.scrub().compared_members(&this.group.borrow());
+            let mut said = std::mem::take(&mut this.scrub().comparing.borrow_mut().marked);
+            said.push((own, this.scrub().last_marked()));
             if said.iter().any(|(_, marked)| marked.mark.slot != mark && marked.passed >= mark) {
                 return Ok(None);
             }
@@ -333,7 +378,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             }
             sums.retain(|(member, _)| members.contains(member));
             {
-                let last = &mut this.comparing.borrow_mut().last;
+                let last = &mut this.scrub().comparing.borrow_mut().last;
                 (last.mark, last.member_count) = (mark, members.len());
                 last.sums = sums.iter().map(|(id, marked)| (*id, marked.mark.content_hash)).collect();
             }
@@ -344,10 +389,10 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             let is_merged = sums.iter().any(|(member, _)| *member == own);
             if is_merged && self.runtime.now_ns() >= ask_at_ns {
                 ask_at_ns = self.runtime.now_ns() + ASK_EVERY.as_nanos() as u64;
-                let keep = this.comparing.borrow().kept_until_ns > 0;
+                let keep = this.scrub().comparing.borrow().kept_until_ns > 0;
                 let group = this.group.borrow();
                 for id in members.iter().filter(|id| sums.iter().all(|(known, _)| known != *id)) {
-                    this.send_body(&group, *id, Body::MarkWanted { keep });
+                    this.replication().send_body(&group, *id, Body::MarkWanted { keep });
                 }
             }
             drop(this);
@@ -359,7 +404,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     /// Finds where members differ from the leader. Those that hold something wrong are told to copy again.
     async fn narrow(&self, mark: Slot, sums: &[(MemberId, Marked)]) -> Result<(), Unfinished> {
         let this = self.led()?;
-        let (own, partition) = (this.member(), this.row().id);
+        let (own, partition) = (this.member(), this.row.id);
         let tree = this.engine.marked_tree(partition).filter(|tree| tree.mark.slot == mark);
         let tree = tree.ok_or("the snapshot at the consistency point is no longer available")?;
         drop(this);
@@ -367,11 +412,11 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             let ranges = self.ranges(&tree, *member, marked).await?;
             let difference = Difference { partition, mark, members: [own, *member], ranges };
             let this = self.led()?;
-            let mut told = this.hub.differences.borrow_mut();
+            let mut told = this.hub.scrub.differences.borrow_mut();
             if told.len() < DIFFERENCES_MAX {
                 told.push(difference.clone());
             }
-            this.comparing.borrow_mut().last.differences.push(difference);
+            this.scrub().comparing.borrow_mut().last.differences.push(difference);
         }
         let right = match self.judged(mark, sums).await {
             Some(right) => right,
@@ -380,13 +425,13 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         let this = self.led()?;
         let wrong = sums.iter().filter(|(_, marked)| marked.mark != right).map(|(member, _)| *member);
         let wrong: Vec<MemberId> = wrong.collect();
-        this.comparing.borrow_mut().last.copying.clone_from(&wrong);
+        this.scrub().comparing.borrow_mut().last.copying.clone_from(&wrong);
         for &member in wrong.iter().filter(|&&member| member != own) {
             if wrong.contains(&own) {
                 // Leadership must not go there.
-                this.hear_of_damage(member);
+                this.repair().hear_of_damage(member);
             }
-            this.send_body(&this.group.borrow(), member, Body::Differs);
+            this.replication().send_body(&this.group.borrow(), member, Body::Differs);
         }
         if wrong.contains(&own) {
             this.engine.found_different(partition);
@@ -398,7 +443,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     async fn judged(&self, mark: Slot, sums: &[(MemberId, Marked)]) -> Option<Mark> {
         let (referee, row) = {
             let this = self.partition.upgrade()?;
-            (this.hub.config.referee.clone()?, this.row().clone())
+            (this.hub.config.referee.clone()?, this.row.clone())
         };
         let known = self.runtime.within(REFEREE_PATIENCE, referee.hash_at(&row, mark)).await.flatten()?;
         sums.iter().map(|(_, marked)| marked.mark).find(|mark| mark.content_hash == known)
@@ -419,8 +464,13 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             && let (Some(this), Some((_, marked))) = (self.partition.upgrade(), sums.first())
             && this.hub.config.referee.is_some()
         {
-            let (partition, generation) = (this.row().id, this.row().generation);
-            this.hub.agreed.add(Agreed { partition, generation, mark: marked.mark, copies: sums.len() });
+            let (partition, generation) = (this.row.id, this.row.generation);
+            this.hub.scrub.agreed.add(Agreed {
+                partition,
+                generation,
+                mark: marked.mark,
+                copies: sums.len(),
+            });
         }
         is_one
     }
@@ -454,13 +504,17 @@ impl<D: Disk, R: Runtime> PageSource for PagesOf<'_, D, R> {
         let mut ask_at_ns = 0;
         while let Some(this) = partition.upgrade().filter(|_| runtime.now_ns() < end_ns) {
             // A late answer may belong to another page.
-            let came = this.comparing.borrow_mut().page.take();
+            let came = this.scrub().comparing.borrow_mut().page.take();
             if let Some(bytes) = came.filter(|bytes| space::checksum(bytes) == page.checksum) {
                 return Ok(bytes);
             }
             if runtime.now_ns() >= ask_at_ns {
                 ask_at_ns = runtime.now_ns() + ASK_EVERY.as_nanos() as u64;
-                this.send_body(&this.group.borrow(), self.member, Body::PageWanted { page, kind });
+                this.replication().send_body(
+                    &this.group.borrow(),
+                    self.member,
+                    Body::PageWanted { page, kind },
+                );
             }
             drop(this);
             runtime.sleep(PAGE_LOOK_EVERY).await;

@@ -47,7 +47,7 @@ pub(crate) fn read(from: &mut Reader<'_>) -> Option<PartitionSettings> {
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// The settings of the table, as of the last applied entry. Their version is 0 if there was none yet.
     pub fn settings(&self) -> PartitionSettings {
-        self.group.borrow().settings
+        self.group.borrow().meta.settings
     }
 
     /// Has all copies act by these settings, unless the group has them or newer ones. Chosen when it returns.
@@ -60,7 +60,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Ok(());
         }
         let proposal = self.propose_settings(settings)?;
-        self.chosen(proposal).await
+        self.life.chosen(proposal).await
     }
 
     /// Proposes the settings, or finds the entry under way that makes this unnecessary.
@@ -68,14 +68,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let pending = self.pending_settings().find(|(_, pending)| pending.version >= settings.version);
         let Some((slot, _)) = pending else { return self.write_settings(settings) };
         self.check_open()?;
-        let reign = self.reign().ok_or_else(|| self.redirect())?;
+        let reign = self.leader_term()?;
         Ok(Proposal { slot, reign })
     }
 
     /// Proposes an entry that brings these settings. They must not be older than any in the log.
     pub(crate) fn write_settings(&self, settings: PartitionSettings) -> Result<Proposal, WriteError> {
         self.check_open()?;
-        let reign = self.reign().ok_or_else(|| self.redirect())?;
+        let reign = self.leader_term()?;
         let note_at = |slot, timestamp| Entry { slot, timestamp, ..Note::Settings(settings).entry() };
         let proposed = self.propose_next(&mut self.group.borrow_mut(), note_at);
         let slot = proposed.map_err(|refused| self.not_proposed(refused))?;
@@ -89,7 +89,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The settings that entries bring which are not applied yet, with their slots.
     fn pending_settings(&self) -> impl Iterator<Item = (Slot, PartitionSettings)> {
-        let id = self.row().id;
+        let id = self.row.id;
         (self.applied().0 + 1..=self.engine.end(id).slot.0).map(Slot).filter_map(move |slot| {
             let (entry, _) = self.engine.entry(id, slot).filter(|(entry, _)| entry.lasting)?;
             Some((slot, Note::settings(&entry)?))
@@ -102,8 +102,7 @@ mod tests {
     use super::*;
     use crate::format::features::{Kept, Standing};
     use crate::format::membership::Membership;
-    use crate::replication::{read_state, state_of};
-    use crate::sessions::Sessions;
+    use crate::format::metadata::Metadata;
     use evenkeel_model::{MemberId, MemberKind, Place, Seat};
 
     #[test]
@@ -129,22 +128,23 @@ mod tests {
         let seat = Seat { member: MemberId(1), kind: MemberKind::Storage, place: Place::default() };
         let founders = Membership::first(&[seat]);
         let settings = PartitionSettings { version: 7, ..PartitionSettings::default() };
-        let state = state_of(&founders, &Sessions::default(), &settings, &Kept::default());
-        assert_eq!(read_state(&state).unwrap().2, settings);
+        let state = Metadata { settings, ..Metadata::default() }.encode(&founders);
+        assert_eq!(Metadata::decode(&state).unwrap().1.settings, settings);
 
         let mut own = Writer::default();
         write(&settings, &mut own);
         let earlier = state.len() - own.bytes.len() - 1;
-        let (membership, _, none, nothing) = read_state(&state[..earlier]).unwrap();
+        let (membership, Metadata { settings: none, kept: nothing, .. }) =
+            Metadata::decode(&state[..earlier]).unwrap();
         assert_eq!((&membership, none), (&founders, PartitionSettings::default()));
         assert!(nothing.is_none());
-        assert!((earlier + 1..state.len()).all(|end| read_state(&state[..end]).is_none()));
+        assert!((earlier + 1..state.len()).all(|end| Metadata::decode(&state[..end]).is_none()));
 
         let standing = Standing { prepared: 5, has_tokens: true, ..Standing::default() };
         let kept = Kept { table: None, standing };
-        let longer = state_of(&founders, &Sessions::default(), &settings, &kept);
+        let longer = Metadata { settings, kept: kept.clone(), ..Metadata::default() }.encode(&founders);
         assert_eq!(longer[..state.len()], state[..], "programs that know no duties read the same settings");
         assert_eq!(longer[state.len()..], [1, 5, 0, 0, 0, 1, 0, 0, 0, 0]);
-        assert_eq!(read_state(&longer).unwrap().3, kept);
+        assert_eq!(Metadata::decode(&longer).unwrap().1.kept, kept);
     }
 }

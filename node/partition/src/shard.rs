@@ -18,7 +18,6 @@ use crate::message::{CoreMessage, GroupMessage};
 use crate::mistakes;
 use crate::partition::Partition;
 use crate::replication::journal::Journal;
-use crate::scrub::Difference;
 use crate::scrub::repair::keep_whole;
 use crate::shard::broken::Broken;
 use crate::shard::recovery::parse_row;
@@ -33,7 +32,7 @@ use evenkeel_storage::{
 };
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap};
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::task::Poll;
@@ -73,7 +72,7 @@ pub(crate) struct Inner<D: Disk, R: Runtime> {
 impl<D: Disk, R: Runtime> Drop for Shard<D, R> {
     fn drop(&mut self) {
         self.core.journal.close();
-        self.core.hub.close();
+        self.core.hub.timers.close();
         self.core.engine.stop_checkpoints();
     }
 }
@@ -178,27 +177,12 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// How often the clock of the leases was found to have missed time.
     pub fn pause_count(&self) -> u64 {
-        self.core.hub.pauses.get()
-    }
-
-    /// How often damaged content was replaced by a whole copy, since the start.
-    pub fn mended_count(&self) -> u64 {
-        self.core.hub.mended.get()
+        self.core.hub.peers.pause_count()
     }
 
     /// How many snapshots replicas here have received and installed.
     pub fn snapshots_installed(&self) -> u64 {
-        self.core.hub.snapshots_installed.get()
-    }
-
-    /// How often members led from here were compared with the others, and how many were found to differ.
-    pub fn comparison_counts(&self) -> (u64, u64) {
-        self.core.hub.compared.get()
-    }
-
-    /// The differences between members that were found since this was last asked.
-    pub fn take_differences(&self) -> Vec<Difference> {
-        self.core.hub.differences.take()
+        self.core.hub.transfers.installed()
     }
 
     /// Takes in a message of another core.
@@ -303,7 +287,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         partition.release_others();
         // From here on it answers nobody, and writes that wait for a latch are turned away. It stays in the map until
         // the drop is durable, so that a drop which the log refused can be repeated.
-        partition.close();
+        partition.life.close();
         let dropped = self.core.engine.drop_partition(id, generation);
         if self.core.engine.generation(id).is_none() {
             partition.retire();
@@ -322,12 +306,12 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// Whether a node that shares groups with this one has been silent for a while: it is away, or its log is stuck.
     pub fn is_silent(&self, node: NodeId) -> bool {
-        self.core.hub.is_silent(node)
+        self.core.hub.peers.is_silent(node)
     }
 
     /// Turns away new requests and lets every watcher go, so that requests under way end.
     pub fn close(&self) {
-        self.core.all().iter().for_each(|partition| partition.close());
+        self.core.all().iter().for_each(|partition| partition.life.close());
     }
 
     /// Why the shard cannot go on, if so.
@@ -336,7 +320,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let log = engine.log_failure().map(Stopped::from);
         let pages = || engine.pages().failed().map(Stopped::from);
         let old_copy = || {
-            let known_to = self.core.hub.witness.borrow().outdone_by()?;
+            let known_to = self.core.hub.peers.witness.borrow().outdone_by()?;
             Some(Stopped::OldCopy { node: self.core.hub.config.place.node, known_to })
         };
         let refused = || self.core.listed(|roster| &roster.halted).iter().find_map(|one| one.refused());
@@ -349,7 +333,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// ended: a start finds its halves in the last entry, which must stay in the log until they are here.
     pub fn state_of(&self, id: PartitionId) -> Option<Rc<[u8]>> {
         match self.partitions.borrow().get(&id) {
-            Some(partition) if partition.has_ended() => None,
+            Some(partition) if partition.splitter().has_ended() => None,
             Some(partition) => Some(partition.state()),
             None => self.broken.borrow().get(&id).map(|broken| broken.state.clone()),
         }
@@ -367,7 +351,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             CoreMessage::Group(message) => self.deliver(from, message),
             CoreMessage::Log(word) => self.hear_of_log(from, word),
             CoreMessage::Support { support, chosen } => {
-                let began = self.hub.supported(from, &support);
+                let began = self.hub.peers.supported(from, &support);
                 began.into_iter().for_each(|core| self.liveness_changed(core));
                 chosen.into_iter().for_each(|message| self.deliver(from, message));
             }
@@ -376,14 +360,16 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Support with a core began or lapsed.
     fn liveness_changed(&self, core: usize) {
-        self.listed(|roster| roster.shared(core)).iter().for_each(|partition| partition.on_liveness());
+        self.listed(|roster| roster.shared(core))
+            .iter()
+            .for_each(|partition| partition.replication().on_liveness());
     }
 
     fn hear_of_log(&self, from: Place, word: LogWord) {
         let errs = self.hub.runtime.errs(mistakes::OLD_COPY_TAKEN_IN);
-        self.hub.hear_of_log(from, word, |known| errs || self.engine.has_come_to(known));
-        if self.hub.witness.borrow().outdone_by().is_some() {
-            self.all().iter().for_each(|partition| partition.close());
+        self.hub.peers.hear_of_log(from, word, |known| errs || self.engine.has_come_to(known));
+        if self.hub.peers.witness.borrow().outdone_by().is_some() {
+            self.all().iter().for_each(|partition| partition.life.close());
         }
     }
 
@@ -391,45 +377,49 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let GroupMessage { partition, generation, from, to, body } = message;
         let _attribution = Attribution::enter(partition);
         if let Some(partition) = self.partition(partition, generation) {
-            partition.receive(place, from, to, body);
+            partition.replication().receive(place, from, to, body);
         }
     }
 
     /// Does what is due.
     fn tick(&self) {
-        for core in self.hub.lapsed() {
-            self.hub.witness.borrow_mut().write_soon();
+        for core in self.hub.peers.lapsed() {
+            self.hub.peers.witness.borrow_mut().write_soon();
             self.liveness_changed(core);
         }
-        let due = self.hub.due();
+        let due = self.hub.timers.due(self.hub.now());
         if due.is_empty() {
             // By now every group that wants to elect a leader has said so, and the right ones begin.
-            self.tell_time(self.hub.electing(), |_| true);
+            self.tell_time(self.hub.timers.electing(self.hub.now()), |_| true);
         }
-        self.tell_time(due, |partition| partition.seeker().is_none_or(|seeker| self.hub.may_seek(seeker)));
-        for id in self.hub.noticing() {
+        self.tell_time(due, |partition| {
+            partition.replication().seeker().is_none_or(|seeker| self.hub.timers.may_seek(seeker))
+        });
+        for id in self.hub.timers.noticing(self.hub.now()) {
             let partition = self.partitions.borrow().get(&id).cloned();
-            partition.into_iter().for_each(|partition| partition.give_notice());
+            partition.into_iter().for_each(|partition| partition.replication().give_notice());
         }
-        for id in self.hub.marking() {
+        for id in self.hub.timers.marking(self.hub.now()) {
             let _attribution = Attribution::enter(id);
             let partition = self.partitions.borrow().get(&id).cloned();
-            partition.into_iter().for_each(|partition| partition.make_mark());
+            partition.into_iter().for_each(|partition| partition.scrub().make_mark());
         }
-        let sent = self.hub.send_support(
+        let sent = self.hub.peers.send_support(
             || self.log_moves(),
             |core| {
                 let announcing = self.hub.announcing_to(core).into_iter();
                 let here = announcing.filter_map(|id| self.partitions.borrow().get(&id).cloned());
-                let each = |one: Rc<Partition<D, R>>| [one.announcement(core), one.held_announcement(core)];
+                let each = |one: Rc<Partition<D, R>>| {
+                    [one.replication().announcement(core), one.retention().held_announcement(core)]
+                };
                 here.flat_map(each).flatten().collect()
             },
         );
         if sent {
             self.take_pulses();
             self.announced();
-            self.hub.compare_logs(self.engine.log_end());
-            let memo = self.hub.witness.borrow_mut().memo(self.hub.now());
+            self.hub.peers.compare_logs(self.engine.log_end());
+            let memo = self.hub.peers.witness.borrow_mut().memo(self.hub.now());
             memo.into_iter().for_each(|memo| self.engine.write_down(&memo));
         }
     }
@@ -441,9 +431,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             let partition = self.partitions.borrow().get(&id).cloned();
             match partition {
                 Some(partition) if partition.is_split() => self.part(&partition),
-                Some(partition) if may_go_on(&partition) => partition.on_alarm(),
+                Some(partition) if may_go_on(&partition) => partition.replication().on_alarm(),
                 Some(_) => {}
-                None => self.hub.settle(id),
+                None => self.hub.timers.settle(id, || self.hub.now()),
             }
         }
     }
@@ -452,7 +442,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     fn announced(&self) {
         for id in self.hub.announcing() {
             let partition = self.partitions.borrow().get(&id).cloned();
-            if !partition.is_some_and(|partition| partition.announced()) {
+            if !partition.is_some_and(|partition| partition.replication().announced()) {
                 self.hub.announced(id);
             }
         }
@@ -473,8 +463,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
 /// Does what is due whenever its time comes, until the shard is gone.
 async fn keep_time<D: Disk, R: Runtime>(core: Weak<Inner<D, R>>, hub: Rc<Hub<R>>) {
-    while !hub.is_closed() {
-        let due = hub.next_due();
+    while !hub.timers.is_closed() {
+        let due = hub.timers.next_due(hub.now(), hub.peers.support_due());
         let pause_ns = due.0.saturating_sub(hub.now().0);
         if pause_ns == 0 {
             let Some(core) = core.upgrade() else { return };
@@ -486,8 +476,8 @@ async fn keep_time<D: Disk, R: Runtime>(core: Weak<Inner<D, R>>, hub: Rc<Hub<R>>
         }
         let mut sleep = pin!(hub.runtime.sleep(Duration::from_nanos(pause_ns)));
         poll_fn(|context| {
-            hub.set_keeper(context);
-            if hub.is_before(due) { Poll::Ready(()) } else { sleep.as_mut().poll(context) }
+            hub.timers.set_keeper(context);
+            if hub.timers.is_before(due) { Poll::Ready(()) } else { sleep.as_mut().poll(context) }
         })
         .await;
     }

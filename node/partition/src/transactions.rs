@@ -14,7 +14,8 @@ pub(crate) mod prepared_row;
 
 use crate::error::{ReadError, WriteError};
 use crate::mistakes;
-use crate::partition::{Change, Due, Image, Partition};
+use crate::partition::{Change, Image, component};
+use crate::ttl::Due;
 use evenkeel_expression::ConditionView;
 use evenkeel_host::together::at_most;
 use evenkeel_host::{Disk, Runtime};
@@ -22,6 +23,7 @@ use evenkeel_model::aside::{Aside, behind_item};
 use evenkeel_model::item::aside_image;
 use evenkeel_model::limits::{TOKENS_KEPT_MS, TRANSACTION_BYTES_MAX};
 use evenkeel_model::{Ballot, StoredHeader, Timestamp};
+use locks::Locks;
 use std::cell::Cell;
 
 /// Most items of one request that are read at the same time.
@@ -118,36 +120,41 @@ pub struct Together {
     pub items: Vec<(u64, Option<Image>)>,
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+component! {
+    /// The partition's participant in transactions.
+    pub struct Transactions { locks: Locks }
+}
+
+impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// The items of several keys, strongly consistent. If this is done twice in all partitions that have some, and nothing was
     /// written meanwhile, these are all items as of one moment.
     ///
     /// # Errors
     /// [`ReadError::Conflict`] if a transaction is under way for one of them, [`ReadError::TooMuch`]; others as in
-    /// [`Partition::get`].
-    pub async fn get_together(&self, keys: &[&[u8]]) -> Result<Together, ReadError> {
-        self.count_request();
-        let reign = self.readable().await?;
-        let term = self.ballot();
+    /// [`crate::Partition::get`].
+    pub async fn get_together(self, keys: &[&[u8]]) -> Result<Together, ReadError> {
+        self.partition.count_request();
+        let reign = self.partition.readable().await?;
+        let term = self.partition.ballot();
         self.know_locks().await?;
-        let (before, shown_bytes) = (self.applied(), Cell::new(0));
+        let (before, shown_bytes) = (self.partition.applied(), Cell::new(0));
         let reading = keys.iter().map(|key| self.get_versioned(key, term, &shown_bytes));
         let items = at_most(READS_AT_ONCE_MAX, reading).await.into_iter().collect::<Result<_, _>>()?;
-        let is_steady = self.applied() == before;
-        self.still_readable(reign).await?;
+        let is_steady = self.partition.applied() == before;
+        self.partition.still_readable(reign).await?;
         Ok(Together { is_steady, items })
     }
 
     /// The version of an item, and the item if there is one. `shown_bytes` is the size of all that are read together.
     async fn get_versioned(
-        &self,
+        self,
         key: &[u8],
         term: Ballot,
         shown_bytes: &Cell<usize>,
     ) -> Result<(u64, Option<Image>), ReadError> {
-        let applied = self.applied();
-        if !self.row.owns(key) {
-            return Err(ReadError::NotOwned(self.row.id));
+        let applied = self.partition.applied();
+        if !self.partition.row.owns(key) {
+            return Err(ReadError::NotOwned(self.id()));
         }
         if self.locks.hides(key, applied) {
             return Err(ReadError::Conflict);
@@ -155,10 +162,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         // A delete that is not applied yet must not pass for the one because of which there is no item.
         let last_delete = self.locks.last_delete().min(applied);
         // Cached before the read, so that a delete applied during the read evicts it.
-        let absent_since = self.hub.absent_keys.borrow_mut().version(self.row.id, term, key, last_delete);
-        let image = self.engine.get(self.row.id, key).await.map_err(|error| self.cannot_read(error))?;
+        let absent_since = self.hub().absent_keys.borrow_mut().version(self.id(), term, key, last_delete);
+        let image = self
+            .engine()
+            .get(self.id(), key)
+            .await
+            .map_err(|error| self.partition.repair().cannot_read(error))?;
         let Some(image) = image else { return Ok((absent_since.0, None)) };
-        self.hub.absent_keys.borrow_mut().remove(self.row.id, key);
+        self.hub().absent_keys.borrow_mut().remove(self.id(), key);
         shown_bytes.set(shown_bytes.get() + image.len());
         match shown_bytes.get() {
             bytes if bytes > TOGETHER_BYTES_MAX => Err(ReadError::TooMuch(bytes)),
@@ -168,24 +179,24 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Waits until everything is chosen that this leader has proposed in this reign, and until it is sure to lead. Answers
     /// that let others rely on what is not here wait for this.
-    async fn all_settled(&self, reign: u64) -> Result<(), WriteError> {
-        let end = self.group.borrow().replica.end().slot;
-        self.settled(Some(end), reign).await
+    async fn all_settled(self, reign: u64) -> Result<(), WriteError> {
+        let end = self.partition.group.borrow().replica.end().slot;
+        self.partition.settled(Some(end), reign).await
     }
 
     /// The rows by which a repeated request is known for a while: its name, behind the item of its first action, and when that
     /// is due.
-    fn name_rows(&self, first: &[u8], (token, hash): (u128, u64)) -> Vec<(Vec<u8>, Vec<u8>)> {
+    fn name_rows(self, first: &[u8], (token, hash): (u128, u64)) -> Vec<(Vec<u8>, Vec<u8>)> {
         let name = self.name_key(first, token);
-        let at_ms = self.hub.wall_ns() / 1_000_000 + TOKENS_KEPT_MS;
-        let due = Due { at_ms, key: name.clone() }.row(&self.margin);
+        let at_ms = self.hub().wall_ns() / 1_000_000 + TOKENS_KEPT_MS;
+        let due = Due { at_ms, key: name.clone() }.row(&self.partition.margin);
         vec![(name, aside_image(&hash.to_le_bytes())), (due, aside_image(&[]))]
     }
 
     /// The key of the row that has the name of a request.
-    fn name_key(&self, first: &[u8], token: u128) -> Vec<u8> {
+    fn name_key(self, first: &[u8], token: u128) -> Vec<u8> {
         match self.errs(mistakes::TOKEN_LEFT_BEHIND) {
-            true => self.margin.key(Aside::Token, &token.to_be_bytes()),
+            true => self.partition.margin.key(Aside::Token, &token.to_be_bytes()),
             false => behind_item(first, Aside::Token, &token.to_be_bytes()),
         }
     }

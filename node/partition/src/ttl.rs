@@ -5,11 +5,12 @@
 
 pub(crate) mod backfill;
 
+use crate::changelog::features::Work;
 use crate::error::{ReadError, WriteError};
 use crate::format::features::Standing;
 use crate::mistakes;
 use crate::partition::multi_write::{Beside, Write};
-use crate::partition::{Image, Partition};
+use crate::partition::{Image, component};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::aside::{Aside, Margin, is_item};
 use evenkeel_model::catalogue::duties::{Role, ledger};
@@ -110,11 +111,16 @@ pub(crate) fn kept_until_ms(token: StoredHeader) -> u64 {
     token.timestamp.0 / 1_000_000 + TOKENS_KEPT_MS
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+component! {
+    /// Deletes expired items and transaction tokens.
+    pub struct Ttl { work: Work }
+}
+
+impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     /// Whether anything here may be due at some time.
-    pub fn may_have_due(&self) -> bool {
+    pub fn may_have_due(self) -> bool {
         let expires = self.work.newest().is_some_and(|task| task.table.duties.expiry.is_some());
-        expires || self.group.borrow().kept.standing.has_tokens
+        expires || self.partition.group.borrow().meta.kept.standing.has_tokens
     }
 
     /// Deletes what was due before `now_ms`, in milliseconds since the Unix epoch, but no more than `most` rows, and
@@ -122,9 +128,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ///
     /// # Errors
     /// See [`WriteError`].
-    pub async fn sweep(&self, reign: u64, from: &Due, now_ms: u64, most: usize) -> Result<Swept, WriteError> {
-        self.delay_write().await;
-        let applied = self.applied();
+    pub async fn sweep(self, reign: u64, from: &Due, now_ms: u64, most: usize) -> Result<Swept, WriteError> {
+        self.partition.catch_up().delay_write().await;
+        let applied = self.partition.applied();
         let mut rows = self.due_from(from, most + 1).await.map_err(WriteError::from_read)?;
         let due = rows.iter().take(most).take_while(|due| due.at_ms <= now_ms).count();
         let mut swept = Swept { next: rows.get(due).cloned(), ..Swept::default() };
@@ -133,14 +139,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         rows.truncate(due);
         let keys: Vec<Rc<[u8]>> = rows.iter().map(|due| Rc::from(&due.key[..])).collect();
-        let latches = self.latches.hold_all(&keys).await;
+        let latches = self.partition.latches.hold_all(&keys).await;
         let (mut writes, mut beside, mut bytes) = (Vec::new(), Beside::default(), 0);
         for (due, key) in rows.into_iter().zip(keys) {
             match self.fate(&due, &key, now_ms).await? {
-                Fate::Gone => beside.delete.push(due.row(&self.margin)),
+                Fate::Gone => beside.delete.push(due.row(&self.partition.margin)),
                 Fate::Stays => swept.is_left = true,
                 Fate::Settles => swept.ledger.push(due.key),
-                Fate::Forgotten => beside.delete.extend([due.row(&self.margin), due.key]),
+                Fate::Forgotten => beside.delete.extend([due.row(&self.partition.margin), due.key]),
                 Fate::Expires(image) if bytes > 0 && bytes + image.len() > ENTRY_BYTES_MAX => {
                     swept.next = Some(due);
                     break;
@@ -155,30 +161,30 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Ok(swept);
         }
         swept.expired = writes.len();
-        let proposal = self.propose_many(&writes, beside, reign)?;
+        let proposal = self.partition.propose_many(&writes, beside, reign)?;
         drop(latches);
-        self.chosen(proposal).await?;
+        self.partition.life.chosen(proposal).await?;
         Ok(swept)
     }
 
     /// What is to be deleted here, from something on.
-    async fn due_from(&self, from: &Due, most: usize) -> Result<Vec<Due>, ReadError> {
-        let (_, upper) = self.margin.rows(Aside::Due);
-        let (lower, upper) = (from.row(&self.margin), Some(upper));
+    async fn due_from(self, from: &Due, most: usize) -> Result<Vec<Due>, ReadError> {
+        let (_, upper) = self.partition.margin.rows(Aside::Due);
+        let (lower, upper) = (from.row(&self.partition.margin), Some(upper));
         let rows = RangeQuery { lower, upper, reverse: false, items_max: most, bytes_max: usize::MAX };
-        let page = self.engine.range(self.row.id, rows).await.map_err(|error| self.cannot_read(error))?;
-        Ok(page.items.iter().filter_map(|(key, _)| Due::parse(&self.margin, key)).collect())
+        let page = self.partition.read_rows(rows).await?;
+        Ok(page.items.iter().filter_map(|(key, _)| Due::parse(&self.partition.margin, key)).collect())
     }
 
     /// What becomes of something whose latch is held.
-    async fn fate(&self, due: &Due, key: &Rc<[u8]>, now_ms: u64) -> Result<Fate, WriteError> {
-        if !self.row.owns(key) {
+    async fn fate(self, due: &Due, key: &Rc<[u8]>, now_ms: u64) -> Result<Fate, WriteError> {
+        if !self.partition.row.owns(key) {
             return Ok(Fate::Gone);
         }
-        if self.locks.holds(key) {
+        if self.partition.locks.holds(key) {
             return Ok(Fate::Stays);
         }
-        let newest = self.newest(key).await.map_err(WriteError::from_read)?;
+        let newest = self.partition.newest(key).await.map_err(WriteError::from_read)?;
         let Some(image) = newest.image else { return Ok(Fate::Gone) };
         if !is_item(key) {
             let is_over = kept_until_ms(StoredHeader::read(&image)?) <= now_ms;
@@ -202,22 +208,23 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Nothing is due here, as of a slot. So there are no names of transactions either, unless a walk may still find
     /// some, and the log should say so. Yields whether that has to be looked at again.
-    async fn forget_tokens(&self, reign: u64, applied: Slot) -> Result<bool, WriteError> {
-        if !self.locks.standing().has_tokens {
+    async fn forget_tokens(self, reign: u64, applied: Slot) -> Result<bool, WriteError> {
+        if !self.partition.locks.standing().has_tokens {
             return Ok(false);
         }
-        let head = self.head(reign).await.map_err(WriteError::from_read)?;
+        let head = self.partition.changelog().head(reign).await.map_err(WriteError::from_read)?;
         if head.is_some_and(|head| head.walks.iter().any(|walk| walk.index == TableId(0))) {
             return Ok(false);
         }
-        let is_latest = self.applied() == applied && self.group.borrow().replica.end().slot == applied;
-        if !is_latest || self.locks.are_any() {
+        let is_latest = self.partition.applied() == applied
+            && self.partition.group.borrow().replica.end().slot == applied;
+        if !is_latest || self.partition.locks.are_any() {
             return Ok(true);
         }
-        let standing = Some(Standing { has_tokens: false, ..self.locks.standing() });
-        let proposal = self.propose_many(&[], Beside { standing, ..Beside::default() }, reign)?;
-        self.locks.note_tokens(false);
-        self.chosen(proposal).await?;
+        let standing = Some(Standing { has_tokens: false, ..self.partition.locks.standing() });
+        let proposal = self.partition.propose_many(&[], Beside { standing, ..Beside::default() }, reign)?;
+        self.partition.locks.note_tokens(false);
+        self.partition.life.chosen(proposal).await?;
         Ok(false)
     }
 }

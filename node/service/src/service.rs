@@ -83,7 +83,7 @@ pub struct Service<D: Disk, R: Runtime> {
     /// The control plane's RPC client.
     pub members: Rc<dyn Members>,
     /// The control plane, on shards that hold partition 0.
-    pub control: RefCell<Option<Rc<Control<D, R>>>>,
+    pub control: RefCell<Option<Rc<Control>>>,
     /// Its request counters.
     pub counts: RequestCounts,
     /// Its admission control.

@@ -87,7 +87,7 @@ async fn wish_of<D: Disk, R: Runtime>(partition: &Partition<D, R>, bytes_max: u6
     if id == PartitionId::CATALOGUE || partition.counts().bytes < bytes_max {
         return None;
     }
-    let middle = partition.middle().await;
+    let middle = partition.splitter().middle().await;
     let middle = middle.inspect_err(|error| {
         tracing::debug!(partition = %id, %error, "cannot find a split key");
     });

@@ -45,5 +45,5 @@ pub fn with_partition(runtime: &TestRuntime, disk: &MemoryDisk) -> TestShard {
 pub fn split(runtime: &TestRuntime, disk: &MemoryDisk, shard: &TestShard) {
     let split = PlannedSplit { key: vec![15], left: PartitionId(8), right: PartitionId(9) };
     let whole = shard.serving(WHOLE, GENERATION).unwrap();
-    runtime.block_on(disk, whole.split(&split)).unwrap();
+    runtime.block_on(disk, whole.splitter().split(&split)).unwrap();
 }

@@ -10,7 +10,7 @@
 
 use crate::agent::reconfiguration::{Change, Succession};
 use crate::limits::{MEMBER_ANSWERS_WITHIN, MISSING_AFTER, STRANGERS_AT_ONCE};
-use crate::together::at_most;
+use evenkeel_host::together::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Seat, Slot};
 use evenkeel_partition::Partition;

@@ -22,7 +22,7 @@ use crate::limits::{
 };
 use crate::mistakes;
 use crate::orders::partition_row;
-use crate::together::at_most;
+use evenkeel_host::together::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, MemberKind, PartitionId, Seat};
@@ -173,7 +173,7 @@ async fn hear_members<D: Disk, R: Runtime>(
         let asking = succession.members.ask_member(at, &question);
         let found = succession.runtime.within(MEMBER_ANSWERS_WITHIN, asking).await;
         if let Some(Ok(Some(state))) = found {
-            partition.hear_members(state.members.configuration);
+            partition.membership().hear_members(state.members.configuration);
             if state.leased || partition.is_removed() {
                 return true;
             }

@@ -251,7 +251,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     }
 
     /// Waits until one more log replica may be made.
-    pub(crate) async fn until_turn(&self) {
+    pub(super) async fn until_turn(&self) {
         while stand_ins(&self.under_way.borrow()) >= STAND_INS_AT_ONCE {
             self.ended.notified().await;
         }
@@ -379,14 +379,15 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     /// Why it has failed, in words for a person.
     async fn bring_in(&self, partition: &Partition<D, R>, change: Change, number: u64) -> Result<(), String> {
         let (id, reign) = (partition.row().id, partition.reign());
-        let reserve = async || partition.reserve_number().await.map_err(|error| error.to_string());
+        let reserve =
+            async || partition.membership().reserve_number().await.map_err(|error| error.to_string());
         if change == Change::Settle {
             return reserve().await.map(drop);
         }
         self.spare_copy(partition, &change).await?;
         // What this change has taken the place of may have made a member on the same shard, which goes when the new one is
         // made. So that one must not come in any more. If it was about to, that was chosen before the numbers are.
-        partition.abandon(&[]);
+        partition.membership().abandon(&[]);
         let mut seats = Vec::new();
         for &place in change.places() {
             seats.push(Seat { member: reserve().await?, kind: change.kind(), place });
@@ -411,8 +412,8 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             // Members take time to be made. Whatever has begun since must not be undone.
             self.check_current(partition, number)?;
             let begun = match (change, &seats[..]) {
-                (Change::Replace { lost, .. }, &[add]) => partition.swap(lost, add),
-                (Change::Grow(_), &[one, other]) => partition.grow([one, other]),
+                (Change::Replace { lost, .. }, &[add]) => partition.membership().swap(lost, add),
+                (Change::Grow(_), &[one, other]) => partition.membership().grow([one, other]),
                 _ => unreachable!("each change has as many new members as places"),
             };
             match begun {
@@ -425,7 +426,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         }
         let needed = change.needs(&partition.redirect().members);
         let taken_in = self.until_taken_in(partition, &seats, &needed, reign, number).await;
-        taken_in.inspect_err(|_| partition.abandon(&seats))?;
+        taken_in.inspect_err(|_| partition.membership().abandon(&seats))?;
         if is_unmade {
             // Until the change is proven, the group needs that member to get over a loss. Now nobody will make it.
             reserve().await?;
@@ -459,7 +460,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             let chosen = partition.applied();
             self.runtime.sleep(JOIN_LOOK_PAUSE_MAX).await;
             self.check_current(partition, number)?;
-            if partition.held_by_trees().is_some_and(|held| held >= chosen) && !is_needed() {
+            if partition.membership().held_by_trees().is_some_and(|held| held >= chosen) && !is_needed() {
                 break;
             }
             if self.runtime.now_ns() >= until_ns {
@@ -554,12 +555,12 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     }
 
     /// Whether the members of a group are being changed.
-    pub(crate) fn is_changing(&self, id: PartitionId) -> bool {
+    pub(super) fn is_changing(&self, id: PartitionId) -> bool {
         self.under_way.borrow().get(&id).is_some_and(|present| present.failure.is_none())
     }
 
     /// Whether the shard of a member says that it does not have it. One that does not answer is away, and is noticed by that.
-    pub(crate) async fn is_missing(&self, partition: &Partition<D, R>, seat: &Seat) -> bool {
+    pub(super) async fn is_missing(&self, partition: &Partition<D, R>, seat: &Seat) -> bool {
         let row = partition.row();
         let question = PartitionState { partition: row.id, generation: row.generation };
         let found = self.members.ask_member(seat.place, &question).await;
@@ -602,7 +603,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     /// The nodes as this shard sees them: the leader of the catalogue, if there is one, may not have noticed yet that
     /// one is away. A new leader may miss reports of nodes that are there. If `avoids` is true, nodes on which no member
     /// could be made lately are suspect too.
-    pub(crate) fn map_from_here(&self, avoids: bool) -> ClusterMap {
+    pub(super) fn map_from_here(&self, avoids: bool) -> ClusterMap {
         let now_ns = self.runtime.now_ns();
         self.avoided.borrow_mut().retain(|_, until_ns| now_ns < *until_ns);
         for remembered in [&self.returning, &self.spared, &self.full, &self.overtook] {

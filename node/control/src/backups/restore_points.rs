@@ -4,19 +4,19 @@
 //! done so is part of the cut with all its keys, whatever becomes of it later. So splits hold nothing up: of a partition that
 //! was split before it answered, the halves answer.
 
+use super::BackupController;
 use crate::groups::reconfiguration::waiting;
 use crate::limits::{GROUPS_AT_ONCE, RETRY_PAUSE};
 use crate::members::{CallError, MemberState};
 use crate::tables::validation::table_name;
-use crate::together::at_most;
-use crate::{Control, ControlError, StepError};
-use evenkeel_host::{Disk, Runtime};
+use crate::{ControlError, StepError};
+use evenkeel_host::Runtime;
+use evenkeel_host::together::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableRow};
 use evenkeel_model::{Part, Source, TableId, Timestamp, encode_item};
 use evenkeel_wire::message::{ArchiveUpTo, TableCut};
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// How far in the future a requested time may be: closing it moves the partitions' clocks there.
@@ -50,40 +50,38 @@ pub(crate) fn tile<'a>(parts: impl IntoIterator<Item = &'a Part>) -> bool {
     next.is_none()
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// Has the archive take everything that a table held at a time, or holds now; yields where that is. After `patience`
-    /// it gives up, and the next attempt goes on from there.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn cut_table(
-        self: &Rc<Self>,
+impl BackupController<'_> {
+    /// See [`crate::Control::cut_table`].
+    pub(crate) async fn cut_table(
+        self,
         table: &str,
         time: Option<Timestamp>,
         patience: Duration,
     ) -> Result<TableCut, ControlError> {
-        let table = self.active_table(table_name(table)?).await?;
+        let table = self.control.tables().active_table(table_name(table)?).await?;
         self.need_archive().await?;
-        let (began_ns, now_ns) = (self.parts.runtime.now_ns(), self.parts.shard.wall_ns());
+        let (began_ns, now_ns) = (self.runtime.now_ns(), self.control.shard.wall_ns());
         if time.is_some_and(|time| time.0 > now_ns + AHEAD_MAX.as_nanos() as u64) {
             return Err(ControlError::Invalid("a restore point cannot be in the future".to_owned()));
         }
         let time = match time {
             Some(time) => time,
-            None if self.parts.runtime.errs(crate::mistakes::CUT_BY_WALL_CLOCK) => Timestamp(now_ns),
+            None if self.runtime.errs(crate::mistakes::CUT_BY_WALL_CLOCK) => Timestamp(now_ns),
             None => self.latest_time(&table, patience).await?,
         };
-        let elapsed = Duration::from_nanos(self.parts.runtime.now_ns() - began_ns);
+        let elapsed = Duration::from_nanos(self.runtime.now_ns() - began_ns);
         let parts = self.cut(&table, time, patience.saturating_sub(elapsed)).await?;
         Ok(TableCut { row: encode_item(&table.to_attributes()), time, parts })
     }
 
     /// A time that includes every write acknowledged so far, whatever the clocks did.
-    async fn latest_time(&self, table: &TableRow, timeout: Duration) -> Result<Timestamp, ControlError> {
+    async fn latest_time(self, table: &TableRow, timeout: Duration) -> Result<Timestamp, ControlError> {
         let latest = Cell::new(Timestamp(0));
         let read = async |row: &PartitionRow| {
-            for at in self.may_lead(row) {
-                if let Ok(Some(MemberState { leased: true, timestamp, .. })) = self.state_at(at, row).await {
+            for at in self.control.groups().may_lead(row) {
+                if let Ok(Some(MemberState { leased: true, timestamp, .. })) =
+                    self.control.groups().state_at(at, row).await
+                {
                     latest.set(latest.get().max(timestamp));
                     return Ok(timestamp);
                 }
@@ -91,14 +89,14 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             Err(waiting(row, "it has no leader"))
         };
         self.cover(table, timeout, read).await?;
-        let now = Timestamp(self.parts.shard.wall_ns());
+        let now = Timestamp(self.control.shard.wall_ns());
         // Gaps end at whole milliseconds, and a clock in the future advances by only a nanosecond per entry.
         Ok(if latest.get() > now { Timestamp(latest.get().0.next_multiple_of(1_000_000)) } else { now })
     }
 
     /// Archives a table up to a time. Returns its parts in key order.
-    pub(crate) async fn cut(
-        &self,
+    pub(super) async fn cut(
+        self,
         table: &TableRow,
         time: Timestamp,
         patience: Duration,
@@ -109,12 +107,12 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Retries a step until it has succeeded on partitions that together hold every key of the table.
     async fn cover(
-        &self,
+        self,
         table: &TableRow,
         patience: Duration,
         step: impl AsyncFn(&PartitionRow) -> Result<Timestamp, StepError>,
     ) -> Result<Vec<Part>, ControlError> {
-        let (mut cut, began_ns) = (Cut::default(), self.parts.runtime.now_ns());
+        let (mut cut, began_ns) = (Cut::default(), self.runtime.now_ns());
         loop {
             let mut waits = "its partitions are being split".to_owned();
             let rows = self.uncovered(table, &cut).await?;
@@ -128,22 +126,22 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             if tile(cut.0.values()) {
                 return Ok(cut.0.into_values().collect());
             }
-            let is_late = self.parts.runtime.now_ns() - began_ns >= patience.as_nanos() as u64;
-            if is_late || self.closing.get() {
+            let is_late = self.runtime.now_ns() - began_ns >= patience.as_nanos() as u64;
+            if is_late || self.control.is_closing() {
                 let text = format!("table {} is not archived up to that time yet: {waits}", table.name);
                 return Err(ControlError::UnderWay(text));
             }
-            self.parts.runtime.sleep(RETRY_PAUSE).await;
+            self.runtime.sleep(RETRY_PAUSE).await;
         }
     }
 
-    fn part(&self, table: TableId, row: PartitionRow, time: Timestamp) -> Part {
-        let source = Source { cluster: self.parts.cluster, table, partition: row.id, time };
+    fn part(self, table: TableId, row: PartitionRow, time: Timestamp) -> Part {
+        let source = Source { cluster: self.control.cluster, table, partition: row.id, time };
         Part { lower: row.lower, upper: row.upper, source }
     }
 
     /// The partitions of a table that are not in the cut yet.
-    async fn uncovered(&self, table: &TableRow, cut: &Cut) -> Result<Vec<PartitionRow>, ControlError> {
+    async fn uncovered(self, table: &TableRow, cut: &Cut) -> Result<Vec<PartitionRow>, ControlError> {
         // Read again each time: its first split changes where its partitions are found.
         let now = self.catalogue.table(&table.name).await?.filter(|now| now.id == table.id);
         let now = now.ok_or_else(|| ControlError::NotFound(table.name.clone()))?;
@@ -153,12 +151,12 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Has the leader of a group end a time, and the archive take everything up to there.
-    async fn archive_group(&self, row: &PartitionRow, time: Timestamp) -> Result<(), StepError> {
+    async fn archive_group(self, row: &PartitionRow, time: Timestamp) -> Result<(), StepError> {
         let order = ArchiveUpTo { partition: row.id, generation: row.generation, time };
         let mut last = waiting(row, "none of its nodes is up");
-        for at in self.may_lead(row) {
-            let _one = self.members_at_once.acquire().await.expect("it is never closed");
-            match self.parts.members.archive_up_to(at, &order).await {
+        for at in self.control.groups().may_lead(row) {
+            let _one = self.control.groups().permit().await;
+            match self.control.members.archive_up_to(at, &order).await {
                 Ok(()) => return Ok(()),
                 // The leader has heard it.
                 Err(error @ CallError::UnderWay { .. }) => return Err(error.into()),

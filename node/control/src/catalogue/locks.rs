@@ -3,10 +3,9 @@
 //! During a turn nobody else changes what its holder has read, and all its writes belong to the reign in which it
 //! began.
 
+use crate::ControlError;
 use crate::catalogue::{Catalogue, Reign};
 use crate::tables::indexes::table_of;
-use crate::{Control, ControlError};
-use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::SequenceRow;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use tokio::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -56,11 +55,11 @@ impl Default for Turns {
     }
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+impl Catalogue {
     /// Waits for the turn to change anything in the catalogue.
     pub(crate) async fn turn(&self) -> Result<Turn<'_>, ControlError> {
         let held = Held::Whole(self.turns.whole.write().await);
-        Ok(Turn { reign: self.catalogue.reign()?, _held: held })
+        Ok(Turn { reign: self.reign()?, _held: held })
     }
 
     /// Waits for the turn to make, change or delete the table of this name. It has one turn with its indexes.
@@ -70,27 +69,27 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         table_of(name).hash(&mut hasher);
         let mark = hasher.finish() as usize % NAME_MARKS;
         let held = Held::Table((whole, self.turns.names[mark].lock().await));
-        Ok(Turn { reign: self.catalogue.reign()?, _held: held })
+        Ok(Turn { reign: self.reign()?, _held: held })
     }
 
     /// The first of `count` ids in a row that were never given before.
     pub(crate) async fn take_ids(&self, reign: Reign, count: u64) -> Result<u64, ControlError> {
         let lost = if self.may_have_lost_ids() { IDS_LOST_MAX } else { 0 };
-        self.turns.ids.lock().await.take(&self.catalogue, reign, count, lost).await
+        self.turns.ids.lock().await.take(self, reign, count, lost).await
     }
 
     /// Whether the only copy of the catalogue has lost some of its writes. Partitions that it no longer knows may then
     /// still be on their shards, with their ids.
     fn may_have_lost_ids(&self) -> bool {
-        let is_only = self.catalogue.partition().redirect().members.places.len() == 1;
-        is_only && self.parts.shard.is_forgetful()
+        let is_only = self.partition().redirect().members.places.len() == 1;
+        is_only && self.shard.is_forgetful()
     }
 }
 
 impl Ids {
-    async fn take<D: Disk, R: Runtime>(
+    async fn take(
         &mut self,
-        catalogue: &Catalogue<D, R>,
+        catalogue: &Catalogue,
         reign: Reign,
         count: u64,
         lost: u64,

@@ -4,13 +4,13 @@
 //! The control plane does one thing at a time with a group: it makes a member that was away when the table was created,
 //! heals the group, moves a member, or deletes it. Leaders have log replicas stand in for lost members all the same.
 
+use super::GroupController;
 use crate::agent::reconfiguration::Unfinished;
 use crate::catalogue::Reign;
 use crate::limits::{ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX, ORDER_FAILURES_MAX};
 use crate::members::{CallError, MemberState};
 use crate::placement::Step;
 use crate::{Control, StepError};
-use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{MemberKind, PartitionId, Place, Seat};
 use evenkeel_partition::Membership;
@@ -32,13 +32,13 @@ struct Busy {
 }
 
 /// The right to do something with a group, until it is dropped.
-pub(crate) struct Hold<D: Disk, R: Runtime> {
-    control: Rc<Control<D, R>>,
+pub(crate) struct Hold {
+    control: Rc<Control>,
     id: PartitionId,
     busy: Rc<Busy>,
 }
 
-impl<D: Disk, R: Runtime> Drop for Hold<D, R> {
+impl Drop for Hold {
     fn drop(&mut self) {
         self.control.changes.0.borrow_mut().remove(&self.id);
     }
@@ -69,21 +69,21 @@ impl Changes {
     }
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+impl GroupController<'_> {
     /// Begins to do something with a group; nothing if it is busy.
-    pub(crate) fn hold(self: &Rc<Self>, id: PartitionId, step: Option<Step>) -> Option<Hold<D, R>> {
+    pub(crate) fn hold(self, id: PartitionId, step: Option<Step>) -> Option<Hold> {
         let mut groups = self.changes.0.borrow_mut();
         if groups.contains_key(&id) {
             return None;
         }
         let busy = Rc::new(Busy { step, is_unwanted: Cell::new(false) });
         groups.insert(id, busy.clone());
-        Some(Hold { control: Rc::clone(self), id, busy })
+        Some(Hold { control: Rc::clone(self.control), id, busy })
     }
 
     /// Replaces a member that cannot be made whole by a new one with a tree; the row of the partition follows.
     pub(crate) async fn replace(
-        self: &Rc<Self>,
+        self,
         reign: Reign,
         row: &PartitionRow,
         lost: Seat,
@@ -101,11 +101,11 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Has the leader of a group carry an order out, and the row of the partition follow.
     pub(crate) async fn carry_out(
-        &self,
+        self,
         reign: Reign,
         row: &PartitionRow,
         order: &Order,
-        hold: &Hold<D, R>,
+        hold: &Hold,
     ) -> Result<(), StepError> {
         let (mut failures, mut pause) = (0, ORDER_AGAIN_AFTER);
         loop {
@@ -122,33 +122,25 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             if failures >= ORDER_FAILURES_MAX
                 || may_be_split
                 || hold.busy.is_unwanted.get()
-                || self.closing.get()
+                || self.control.is_closing()
             {
                 return Err(error);
             }
-            // Nobody waits for the end of a pause when somebody else leads the catalogue.
-            let deposed = self.catalogue.partition().until_leading(false);
-            self.parts.runtime.within(pause, deposed).await;
+            self.catalogue.sleep_while_leading(pause).await;
             pause = (pause * 2).min(ORDER_AGAIN_AFTER_MAX);
         }
     }
 
     /// Gives an order once; if it is carried out, yields the group's members, unless they are the same.
-    async fn give(&self, row: &PartitionRow, order: &Order) -> Result<Option<Membership>, StepError> {
+    async fn give(self, row: &PartitionRow, order: &Order) -> Result<Option<Membership>, StepError> {
         let (leader, _) = self.leader_of(row).await?;
-        if leader == self.parts.own {
-            let succession = &self.parts.succession;
-            let done = match order {
-                Order::Replace(order) => succession.replace(order),
-                Order::Grow(order) => succession.grow(order),
-                Order::Lead(order) => succession.pass_lead(order),
-            };
-            done.map_err(|unfinished| unfinished.at(leader))?;
+        if leader == self.control.own {
+            self.control.shard.reconfigure(order).map_err(|unfinished| unfinished.at(leader))?;
         } else {
             match order {
-                Order::Replace(order) => self.parts.members.replace_member(leader, order).await?,
-                Order::Grow(order) => self.parts.members.grow_group(leader, order).await?,
-                Order::Lead(order) => self.parts.members.pass_lead(leader, order).await?,
+                Order::Replace(order) => self.control.members.replace_member(leader, order).await?,
+                Order::Grow(order) => self.control.members.grow_group(leader, order).await?,
+                Order::Lead(order) => self.control.members.pass_lead(leader, order).await?,
             }
         }
         match order {
@@ -161,7 +153,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// The member that certainly leads a group, and the group's members.
-    pub(crate) async fn leader_of(&self, row: &PartitionRow) -> Result<(Place, Membership), StepError> {
+    pub(crate) async fn leader_of(self, row: &PartitionRow) -> Result<(Place, Membership), StepError> {
         for at in self.may_lead(row) {
             if let Ok(Some(MemberState { leased: true, members, .. })) = self.state_at(at, row).await {
                 return Ok((at, members));
@@ -172,13 +164,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Asks the members of a group one after the other, until one has an answer: the one that leads.
     pub(crate) async fn ask_leader<T>(
-        &self,
+        self,
         row: &PartitionRow,
         ask: impl AsyncFn(Place) -> Result<T, StepError>,
     ) -> Result<T, StepError> {
         let mut last = waiting(row, "none of its nodes is up");
         for at in self.may_lead(row) {
-            let _one = self.members_at_once.acquire().await.expect("it is never closed");
+            let _one = self.permit().await;
             match ask(at).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => last = error,
@@ -188,7 +180,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Where a group may be led, the likeliest place first. Nodes that are away are left out.
-    pub(crate) fn may_lead(&self, row: &PartitionRow) -> impl Iterator<Item = Place> {
+    pub(crate) fn may_lead(self, row: &PartitionRow) -> impl Iterator<Item = Place> {
         let known = self.reports.group(row.id).filter(|known| known.generation == row.generation);
         let leader = known.as_ref().map(|known| known.leader);
         let reported = known.map_or(Vec::new(), |known| known.seats);
@@ -200,7 +192,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 places.push(place);
             }
         }
-        places.into_iter().filter(|at| !self.is_away(at.node))
+        places.into_iter().filter(move |at| !self.control.is_away(at.node))
     }
 }
 

@@ -1,23 +1,24 @@
 //! Rows of partitions follow their groups: a group's own log decides who its members are, and its leader reports them.
 
+use super::GroupController;
 use crate::catalogue::Reign;
 use crate::limits::GROUPS_AT_ONCE;
 use crate::placement::NodeView;
 use crate::registry::reports::lists;
-use crate::together::all;
-use crate::{Control, ControlError, StepError};
-use evenkeel_host::{Disk, Runtime};
+use crate::{ControlError, StepError};
+use evenkeel_host::Runtime;
+use evenkeel_host::together::all;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, PartitionId, Seat};
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+impl GroupController<'_> {
     /// Has the rows of all groups whose leaders have reported other members list these.
-    pub(crate) async fn follow_reports(&self, reign: Reign) -> Result<(), ControlError> {
+    pub(crate) async fn follow_reports(self, reign: Reign) -> Result<(), ControlError> {
         let mut changed = self.reports.changed();
         // Whoever is changing a group has its row follow afterwards.
         changed.retain(|group| !self.changes.is_busy(group.partition));
         for groups in changed.chunks(GROUPS_AT_ONCE) {
-            let _turn = self.turn().await?;
+            let _turn = self.catalogue.turn().await?;
             self.catalogue.check(reign)?;
             let followed = groups.iter().map(|group| async move {
                 self.list(reign, group.partition, group.generation, &group.seats).await?;
@@ -31,19 +32,19 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Has the row of one partition list the present members of its group.
     pub(crate) async fn follow(
-        &self,
+        self,
         reign: Reign,
         row: &PartitionRow,
         seats: Vec<Seat>,
     ) -> Result<(), StepError> {
-        let _turn = self.turn().await?;
+        let _turn = self.catalogue.turn().await?;
         self.catalogue.check(reign)?;
         Ok(self.list(reign, row.id, row.generation, &seats).await?)
     }
 
     /// Has a row list these members, unless it knows of later ones. If it is gone, its table has been deleted.
     async fn list(
-        &self,
+        self,
         reign: Reign,
         id: PartitionId,
         generation: Generation,
@@ -53,8 +54,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let Some(row) = row.filter(|row| !lists(row, seats) && is_newer(seats, &row.replicas)) else {
             return Ok(());
         };
-        let node = |id| self.reports.node(id, self.parts.runtime.now_ns()).map(NodeView::from);
-        self.survey.note_members(&row, seats, node, self.now_ms());
+        let node = |id| self.reports.node(id, self.runtime.now_ns()).map(NodeView::from);
+        self.control.survey.note_members(&row, seats, node, self.control.now_ms());
         let is_member = |member: &_| seats.iter().any(|seat| seat.member == *member);
         let unmade = row.unmade.iter().copied().filter(is_member).collect();
         let row = PartitionRow { replicas: seats.to_vec(), unmade, ..row };

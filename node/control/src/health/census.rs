@@ -1,12 +1,13 @@
 //! How the cluster is: which partitions lack copies, and how fast the missing ones are made.
 
+use super::HealthController;
+use crate::ControlError;
 use crate::catalogue::Reign;
 use crate::health::ReplicaIndex;
 use crate::limits::{ENDANGERED_MAX, PART_TO_COUNT};
 use crate::placement::is_full;
 use crate::registry::reports::{KnownNode, address_of};
-use crate::{Control, ControlError};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
 use evenkeel_model::{MemberKind, NodeId, NodeLife, PartitionId, Seat, Slot, TableId};
 use evenkeel_paxos::MEMBERS_MAX;
@@ -52,8 +53,8 @@ pub(crate) struct Census {
     on_nodes: HashMap<NodeId, CopiesOnNode>,
     endangered: Vec<EndangeredPartition>,
     /// Replicas on running nodes that do not count as copies.
-    pub problems: Problems,
-    pub table_names: HashMap<TableId, String>,
+    pub(super) problems: Problems,
+    pub(super) table_names: HashMap<TableId, String>,
 }
 
 /// The cluster in a few numbers, as the leader of the catalogue has counted last.
@@ -197,26 +198,23 @@ impl Progress {
     }
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// How the cluster is.
-    ///
-    /// # Errors
-    /// If this member does not lead the catalogue.
-    pub async fn describe_cluster(&self) -> Result<ClusterState, ControlError> {
+impl HealthController<'_> {
+    /// See [`crate::Control::describe_cluster`].
+    pub(crate) async fn describe_cluster(self) -> Result<ClusterState, ControlError> {
         let census = self.current_census().await?;
         Ok(self.state_of(&census))
     }
 
     /// A census that rests on reports from all running nodes.
-    pub(crate) async fn current_census(&self) -> Result<Rc<Census>, ControlError> {
+    pub(super) async fn current_census(self) -> Result<Rc<Census>, ControlError> {
         let reign = self.catalogue.reign()?;
-        self.is_heard_in(reign)?;
+        self.control.registry().is_heard_in(reign)?;
         self.until_reported().await;
         self.count_copies(reign).await
     }
 
-    pub(crate) fn state_of(&self, census: &Census) -> ClusterState {
-        let (now_ns, now_ms) = (self.parts.runtime.now_ns(), self.now_ms());
+    pub(super) fn state_of(self, census: &Census) -> ClusterState {
+        let (now_ns, now_ms) = (self.runtime.now_ns(), self.control.now_ms());
         let known = self.reports.nodes(now_ns);
         let full: Vec<String> = known.iter().filter_map(without_room).collect();
         let nodes = known.into_iter().map(|node| NodeState {
@@ -240,17 +238,23 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             stand_ins: census.stand_ins,
             healing: self.counted.progress.get().state(now_ns),
             endangered: census.endangered.clone(),
-            waiting: self.reports.waiting().into_iter().chain(full).chain(self.restores.lines()).collect(),
-            replace_after_ms: (self.parts.replace_after)().as_millis() as u64,
+            waiting: self
+                .reports
+                .waiting()
+                .into_iter()
+                .chain(full)
+                .chain(self.control.restores.lines())
+                .collect(),
+            replace_after_ms: (self.control.replace_after)().as_millis() as u64,
         }
     }
 
-    /// The cluster in a few numbers; nothing if this member does not lead the catalogue, or has not counted yet.
-    pub fn overview(&self) -> Option<Overview> {
+    /// See [`crate::Control::overview`].
+    pub(crate) fn overview(self) -> Option<Overview> {
         let reign = self.catalogue.reign().ok()?;
         let counted = self.counted.census.borrow();
         let (_, census) = counted.as_ref().filter(|(basis, _)| basis.reign == reign)?;
-        let nodes = self.reports.nodes(self.parts.runtime.now_ns());
+        let nodes = self.reports.nodes(self.runtime.now_ns());
         let living = |life: NodeLife| nodes.iter().filter(|node| node.life == life).count() as u64;
         Some(Overview {
             partitions: census.partitions,
@@ -261,25 +265,25 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Counts copies now and then, so that it is known how fast missing ones are made.
-    pub(crate) async fn keep_count(&self, reign: Reign) -> Result<(), ControlError> {
-        let began_ns = self.parts.runtime.now_ns();
+    pub(crate) async fn keep_count(self, reign: Reign) -> Result<(), ControlError> {
+        let began_ns = self.runtime.now_ns();
         if began_ns < self.counted.rests_until_ns.get() || self.awaits_reports() {
             return Ok(());
         }
         self.count_copies(reign).await?;
-        let now_ns = self.parts.runtime.now_ns();
+        let now_ns = self.runtime.now_ns();
         let rest = Duration::from_nanos(now_ns - began_ns) * PART_TO_COUNT;
         self.counted.rests_until_ns.set(now_ns + rest.as_nanos() as u64);
         Ok(())
     }
 
     /// The copies of all partitions; counted anew if something has changed since the last time.
-    pub(crate) async fn count_copies(&self, reign: Reign) -> Result<Rc<Census>, ControlError> {
+    pub(crate) async fn count_copies(self, reign: Reign) -> Result<Rc<Census>, ControlError> {
         let partition = self.catalogue.partition();
         let (applied, map_version) = (partition.applied(), self.reports.map().version);
-        let nodes = self.reports.nodes(self.parts.runtime.now_ns());
+        let nodes = self.reports.nodes(self.runtime.now_ns());
         let off = nodes.iter().filter(|node| node.is_off()).count();
-        let health_version = self.health.refresh(self.parts.runtime.now_ns());
+        let health_version = self.health.refresh(self.runtime.now_ns());
         let basis = Basis { reign, applied, map_version, off, health_version };
         let known = self.counted.census.borrow().clone().filter(|(known, _)| *known == basis);
         let census = match known {
@@ -290,18 +294,18 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         self.catalogue.check(reign)?;
         self.counted.census.replace(Some((basis, census.clone())));
         let mut progress = self.counted.progress.get();
-        progress.note(census.left, self.parts.runtime.now_ns());
+        progress.note(census.left, self.runtime.now_ns());
         self.counted.progress.set(progress);
         Ok(census)
     }
 
-    async fn count_anew(&self) -> Result<Census, ControlError> {
+    async fn count_anew(self) -> Result<Census, ControlError> {
         let tables = self.catalogue.tables().await?;
         let stays = tables.iter().filter(|table| table.status != TableStatus::Deleting);
         let mut stays: HashMap<TableId, TableStatus> = stays.map(|table| (table.id, table.status)).collect();
         stays.insert(TableId::CATALOGUE, TableStatus::Active);
         let rows = self.catalogue.partitions().await?;
-        let nodes = self.reports.nodes(self.parts.runtime.now_ns());
+        let nodes = self.reports.nodes(self.runtime.now_ns());
         let life = |node: &KnownNode| if node.is_off() { NodeLife::Down } else { node.life };
         let lives: HashMap<NodeId, NodeLife> = nodes.iter().map(|node| (node.row.id, life(node))).collect();
         let mut census = Census { wanted: copies_wanted(&nodes), ..Census::default() };

@@ -54,10 +54,8 @@ impl<R: Runtime> Keeper<R> {
                 let request = RangeRequest {
                     lower: &lower,
                     upper: Some(&upper),
-                    reverse: false,
-                    items_max: usize::MAX,
                     bytes_max: COPY_READ_BYTES_MAX,
-                    filter: None,
+                    ..RangeRequest::all()
                 };
                 let page = copy.range_eventual(request).await?;
                 page.items.iter().for_each(|(key, row)| put(&mut map, key, row));

@@ -7,8 +7,8 @@ use crate::limits::{COPY_LOOKED_AT_EVERY, MAP_PAUSE, MAP_PAUSE_MIN, RETRY_PAUSE}
 use crate::members::CallError;
 use crate::mistakes::HASH_NOT_COMPARED;
 use crate::registry::reports::address_of;
-use crate::together::{all, unless};
 use evenkeel_host::Runtime;
+use evenkeel_host::together::{all, unless};
 use evenkeel_metadata::Comparison;
 use evenkeel_model::{Place, Slot};
 use evenkeel_wire::message::{MapPart, MapsCompared, NodeAddress};
@@ -90,7 +90,7 @@ impl<R: Runtime> Keeper<R> {
     }
 
     /// The cores that hold the catalogue, as far as this one knows. The one that leads comes first.
-    pub(super) fn holders(&self) -> Vec<Place> {
+    pub(crate) fn holders(&self) -> Vec<Place> {
         let mut holders =
             self.catalogue.borrow().as_ref().map(|told| told.copies.clone()).unwrap_or_default();
         for holder in self.nodes.holders() {

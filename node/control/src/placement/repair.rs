@@ -8,7 +8,7 @@ use evenkeel_model::{MemberKind, Place};
 
 impl Planner<'_> {
     /// Plans what groups lack.
-    pub(super) fn repair(&mut self) {
+    pub(crate) fn repair(&mut self) {
         let view = self.view;
         let mut needs = Vec::new();
         for (at, group) in view.groups.iter().enumerate() {

@@ -1,48 +1,40 @@
 //! The lives of nodes: written down when they change, as shards report or fall silent, and as operators say.
 
+use super::NodeController;
+use crate::ControlError;
 use crate::catalogue::Reign;
 use crate::limits::{NODE_DOWN_AFTER, NODE_SUSPECT_AFTER, NODES_LOOKED_AT_EVERY};
-use crate::registry::reports::{KnownNode, Reports, lists};
-use crate::{Control, ControlError};
-use evenkeel_host::{Disk, Runtime};
+use crate::registry::reports::{KnownNode, lists};
+use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::NodeRow;
 use evenkeel_model::{NodeId, NodeLife};
 use evenkeel_partition::ReadError;
 use evenkeel_wire::message::{ClusterMap, Heard, NodeChange, ShardHealth, ShardReport};
 use std::rc::Rc;
 
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// What shards have reported since this member leads the catalogue.
-    pub fn reports(&self) -> &Reports {
-        &self.reports
-    }
-
-    /// Takes in the report of a shard. A node that was joining is up when the report of its last shard is answered.
-    ///
-    /// # Errors
-    /// [`ControlError::Removed`] if the node does not belong to the cluster any more; others if this member does not
-    /// lead the catalogue.
-    pub async fn hear(&self, report: &ShardReport) -> Result<Heard, ControlError> {
+impl NodeController<'_> {
+    /// See [`crate::Control::hear`].
+    pub(crate) async fn hear(self, report: &ShardReport) -> Result<Heard, ControlError> {
         self.take_report(report, None).await
     }
 
     /// Takes in a report, which lacks the shard's health if it comes from an earlier version.
     pub(crate) async fn take_report(
-        &self,
+        self,
         report: &ShardReport,
         health: Option<&ShardHealth>,
     ) -> Result<Heard, ControlError> {
         let reign = self.catalogue.reign()?;
         self.is_heard_in(reign)?;
         let id = report.place.node;
-        let known = self.reports.node(id, self.parts.runtime.now_ns());
+        let known = self.reports.node(id, self.runtime.now_ns());
         if known.as_ref().is_some_and(|known| known.life == NodeLife::Gone) {
             return Err(ControlError::Removed(id));
         }
         let mut is_listed = true;
         for group in &report.changed {
             // Halves of a partition are led before they have rows.
-            let is_awaited = self.splits.is_awaited(group.partition);
+            let is_awaited = self.control.splits.is_awaited(group.partition);
             // Nothing has to follow if the partition is gone, or has another generation.
             let listed = match self.catalogue.partition_row(group.partition).await? {
                 Some(row) => row.generation != group.generation || lists(&row, &group.seats),
@@ -51,8 +43,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             self.reports.note_group(group, listed);
             is_listed &= listed;
         }
-        self.health.insert(report.place, health, self.parts.runtime.now_ns());
-        self.reports.hear(report, self.parts.runtime.now_ns());
+        self.control.health.insert(report.place, health, self.runtime.now_ns());
+        self.reports.hear(report, self.runtime.now_ns());
         if known.is_some_and(|known| known.life == NodeLife::Joining) {
             self.note_lives(reign, &[id]).await?;
         }
@@ -66,7 +58,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     ///
     /// # Errors
     /// It leads, but does not know the nodes yet.
-    pub(crate) fn is_heard_in(&self, reign: Reign) -> Result<(), ControlError> {
+    pub(crate) fn is_heard_in(self, reign: Reign) -> Result<(), ControlError> {
         match self.reports.are_of(reign) {
             true => Ok(()),
             false => Err(ReadError::NotLeader(Box::new(self.catalogue.partition().redirect())).into()),
@@ -74,33 +66,38 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Begins to hear reports, with the nodes that the catalogue knows.
-    pub(crate) fn begin_reports(self: &Rc<Self>, reign: Reign, rows: Vec<NodeRow>) {
-        self.reports.begin(reign, rows, self.parts.runtime.now_ns());
+    pub(crate) fn begin_reports(self, reign: Reign, rows: Vec<NodeRow>) {
+        self.reports.begin(reign, rows, self.runtime.now_ns());
         self.draw_map();
-        let control = Rc::clone(self);
-        self.parts.runtime.spawn(async move {
+        let control = Rc::clone(self.control);
+        self.runtime.spawn(async move {
             let _end = control.begin_work();
-            control.keep_lives(reign).await;
+            control.registry().keep_lives(reign).await;
         });
     }
 
     /// Writes down the lives that nodes enter, until this reign ends.
-    async fn keep_lives(&self, reign: Reign) {
-        let (recording, counting) = (self.retry(), self.retry());
-        while !self.closing.get() && self.catalogue.check(reign).is_ok() {
+    async fn keep_lives(self, reign: Reign) {
+        let (recording, counting) = (self.control.retry(), self.control.retry());
+        while !self.control.is_closing() && self.catalogue.check(reign).is_ok() {
             let nodes: Vec<NodeId> =
-                self.reports.nodes(self.parts.runtime.now_ns()).iter().map(|node| node.row.id).collect();
+                self.reports.nodes(self.runtime.now_ns()).iter().map(|node| node.row.id).collect();
             let recorded = self.note_lives(reign, &nodes).await;
             recording.record(&recorded.map_err(|error| format!("recording node states: {error}")));
             self.draw_map();
-            counting
-                .record(&self.keep_count(reign).await.map_err(|error| format!("counting replicas: {error}")));
-            let began_ns = self.parts.runtime.now_ns();
-            let deposed = self.catalogue.partition().until_leading(false);
-            if self.parts.runtime.within(NODES_LOOKED_AT_EVERY, deposed).await.is_some() {
+            counting.record(
+                &self
+                    .control
+                    .health()
+                    .keep_count(reign)
+                    .await
+                    .map_err(|error| format!("counting replicas: {error}")),
+            );
+            let began_ns = self.runtime.now_ns();
+            if self.catalogue.sleep_while_leading(NODES_LOOKED_AT_EVERY).await {
                 return;
             }
-            let now_ns = self.parts.runtime.now_ns();
+            let now_ns = self.runtime.now_ns();
             if now_ns - began_ns >= NODE_SUSPECT_AFTER.as_nanos() as u64 {
                 self.reports.forgive(now_ns);
             }
@@ -108,15 +105,15 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Writes down the lives that some nodes have entered.
-    async fn note_lives(&self, reign: Reign, nodes: &[NodeId]) -> Result<(), ControlError> {
-        let next = |id: &NodeId| self.reports.next_life(*id, self.parts.runtime.now_ns());
+    async fn note_lives(self, reign: Reign, nodes: &[NodeId]) -> Result<(), ControlError> {
+        let next = |id: &NodeId| self.reports.next_life(*id, self.runtime.now_ns());
         if !nodes.iter().any(|id| next(id).is_some()) {
             return Ok(());
         }
-        let turn = self.turn().await?;
+        let turn = self.catalogue.turn().await?;
         self.catalogue.check(reign)?;
         for id in nodes {
-            let known = self.reports.node(*id, self.parts.runtime.now_ns());
+            let known = self.reports.node(*id, self.runtime.now_ns());
             // Others may have written it meanwhile.
             let Some((life, KnownNode { row, silent_ns, .. })) = next(id).zip(known) else { continue };
             match life {
@@ -125,42 +122,34 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 }
                 _ => tracing::info!("node {id} is {life}"),
             }
-            self.put_node(turn.reign, NodeRow { life, since_ms: self.now_ms(), ..row }).await?;
+            self.put_node(turn.reign, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await?;
         }
         Ok(())
     }
 
     /// Writes the row of a node, and tells shards of it.
-    pub(crate) async fn put_node(&self, reign: Reign, row: NodeRow) -> Result<(), ControlError> {
+    pub(super) async fn put_node(self, reign: Reign, row: NodeRow) -> Result<(), ControlError> {
         self.catalogue.put_node(reign, &row).await?;
         self.reports.note_node(row);
         self.draw_map();
         Ok(())
     }
 
-    fn draw_map(&self) {
+    fn draw_map(self) {
         let holders = self.catalogue.partition().redirect().members.places;
-        self.reports.draw_map(holders, self.parts.runtime.now_ns());
+        self.reports.draw_map(holders, self.runtime.now_ns());
     }
 
-    /// Whether a node does not answer at the moment, as far as its links or its reports show.
-    pub(crate) fn is_away(&self, node: NodeId) -> bool {
-        self.parts.shard.is_silent(node) || self.reports.is_silent(node, self.parts.runtime.now_ns())
-    }
-
-    /// Changes the life of a node as an operator says; durable when it returns. May be repeated.
-    ///
-    /// # Errors
-    /// [`ControlError::NodeNotFound`] and [`ControlError::NodeInUse`], and those of the catalogue.
-    pub async fn change_node(&self, id: NodeId, change: NodeChange) -> Result<(), ControlError> {
+    /// See [`crate::Control::change_node`].
+    pub(crate) async fn change_node(self, id: NodeId, change: NodeChange) -> Result<(), ControlError> {
         self.is_heard_in(self.catalogue.reign()?)?;
-        let turn = self.turn().await?;
+        let turn = self.catalogue.turn().await?;
         self.is_heard_in(turn.reign)?;
         if change == NodeChange::Remove {
             // Nobody removes another node meanwhile, without which this one would be needed.
             self.check_removal(turn.reign, id).await?;
         }
-        let known = self.reports.node(id, self.parts.runtime.now_ns());
+        let known = self.reports.node(id, self.runtime.now_ns());
         let row = known.ok_or(ControlError::NodeNotFound(id))?.row;
         let life = match change {
             NodeChange::Remove => NodeLife::Gone,
@@ -174,18 +163,18 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             return Ok(());
         }
         tracing::info!("node {id} is {life}");
-        self.put_node(turn.reign, NodeRow { life, since_ms: self.now_ms(), ..row }).await
+        self.put_node(turn.reign, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await
     }
 
     /// Whether a node may be removed for good.
-    async fn check_removal(&self, reign: Reign, id: NodeId) -> Result<(), ControlError> {
-        let known = self.reports.node(id, self.parts.runtime.now_ns());
+    async fn check_removal(self, reign: Reign, id: NodeId) -> Result<(), ControlError> {
+        let known = self.reports.node(id, self.runtime.now_ns());
         let known = known.ok_or(ControlError::NodeNotFound(id))?;
         if known.life == NodeLife::Gone {
             return Ok(());
         }
-        self.until_reported().await;
-        let copies = self.count_copies(reign).await?.on_node(id);
+        self.control.health().until_reported().await;
+        let copies = self.control.health().count_copies(reign).await?.on_node(id);
         // One that was being drained is not said to be down.
         let is_down = known.life == NodeLife::Down || known.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64;
         let reason = if copies.all > 0 && !is_down {

@@ -5,16 +5,15 @@
 //! partition with a single copy is left alone: nobody else has what it lacks.
 
 use crate::catalogue::Reign;
+use crate::control::controller;
 use crate::groups::reconfiguration::waiting;
 use crate::limits::GROUPS_AT_ONCE;
-use crate::together::at_most;
-use crate::{Control, ControlError, StepError};
-use evenkeel_host::{Disk, Runtime};
+use crate::{ControlError, StepError};
+use evenkeel_host::together::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
 use evenkeel_model::{Generation, PartitionId, Place, TableId};
-use std::cell::RefMut;
-use std::collections::HashSet;
-use std::rc::Rc;
+use std::cell::{RefCell, RefMut};
+use std::collections::{HashMap, HashSet};
 
 /// How far the repair of a shard's members has come, for one start of its node.
 #[derive(Clone, Copy)]
@@ -37,46 +36,51 @@ enum Found {
     Gone,
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// Repairs the members of a shard that has lost records, once for each start of its node. Yields whether all
-    /// members that the catalogue places there are whole by now.
-    ///
-    /// # Errors
-    /// If this member does not lead the catalogue.
-    pub async fn rejoin(self: &Rc<Self>, at: Place, incarnation: u64) -> Result<bool, ControlError> {
+controller! {
+    /// Replaces the replicas of shards that have lost WAL records.
+    struct RejoinController { rejoining: RefCell<HashMap<Place, Rejoining>> }
+}
+
+impl<'a> RejoinController<'a> {
+    /// See [`crate::Control::rejoin`].
+    pub(crate) async fn rejoin(self, at: Place, incarnation: u64) -> Result<bool, ControlError> {
         let reign = self.catalogue.reign()?;
         if let Some(known) = self.rejoining(at, reign, incarnation) {
             return Ok(known.is_done);
         }
         let begun = Rejoining { reign, incarnation, fresh: None, is_done: false };
         self.rejoining.borrow_mut().insert(at, begun);
-        self.in_background(reign, format!("replacing lost replicas on {at}"), move |control| async move {
-            let known = control.rejoining(at, reign, incarnation).and_then(|known| known.fresh);
-            let fresh = match known {
-                Some(fresh) => fresh,
-                // If the catalogue has lost partitions, this also keeps their ids from being given again.
-                None => PartitionId(control.take_ids(reign, 1).await?),
-            };
-            if let Some(mut known) = control.rejoining(at, reign, incarnation) {
-                known.fresh = Some(fresh);
-            }
-            while control.replace_lost(reign, at, fresh).await? {}
-            if let Some(mut known) = control.rejoining(at, reign, incarnation) {
-                known.is_done = true;
-            }
-            Ok(())
-        });
+        self.control.in_background(
+            reign,
+            format!("replacing lost replicas on {at}"),
+            move |control| async move {
+                let known = control.rejoins().rejoining(at, reign, incarnation).and_then(|known| known.fresh);
+                let fresh = match known {
+                    Some(fresh) => fresh,
+                    // If the catalogue has lost partitions, this also keeps their ids from being given again.
+                    None => PartitionId(control.catalogue.take_ids(reign, 1).await?),
+                };
+                if let Some(mut known) = control.rejoins().rejoining(at, reign, incarnation) {
+                    known.fresh = Some(fresh);
+                }
+                while control.rejoins().replace_lost(reign, at, fresh).await? {}
+                if let Some(mut known) = control.rejoins().rejoining(at, reign, incarnation) {
+                    known.is_done = true;
+                }
+                Ok(())
+            },
+        );
         Ok(false)
     }
 
     /// The repair of a shard's members for this start of its node, if it has begun.
-    fn rejoining(&self, at: Place, reign: Reign, incarnation: u64) -> Option<RefMut<'_, Rejoining>> {
+    fn rejoining(self, at: Place, reign: Reign, incarnation: u64) -> Option<RefMut<'a, Rejoining>> {
         let is_this = |known: &&mut Rejoining| (known.reign, known.incarnation) == (reign, incarnation);
         RefMut::filter_map(self.rejoining.borrow_mut(), |all| all.get_mut(&at).filter(is_this)).ok()
     }
 
     /// Whether a shard refuses to make a founder of this partition because it may have forgotten it.
-    pub(crate) fn may_be_forgotten(&self, at: Place, id: PartitionId) -> bool {
+    pub(crate) fn may_be_forgotten(self, at: Place, id: PartitionId) -> bool {
         let rejoining = self.rejoining.borrow();
         let known = rejoining.get(&at).filter(|known| !known.is_done);
         known.and_then(|known| known.fresh).is_some_and(|fresh| id < fresh)
@@ -84,13 +88,9 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Replaces the members on a shard that are not whole, but for those of `fresh` partitions and later ones; yields whether
     /// there was one.
-    async fn replace_lost(
-        self: &Rc<Self>,
-        reign: Reign,
-        at: Place,
-        fresh: PartitionId,
-    ) -> Result<bool, StepError> {
-        let orphans: HashSet<PartitionId> = self.orphans().await?.iter().map(|row| row.id).collect();
+    async fn replace_lost(self, reign: Reign, at: Place, fresh: PartitionId) -> Result<bool, StepError> {
+        let orphans: HashSet<PartitionId> =
+            self.control.cleanup().orphans().await?.iter().map(|row| row.id).collect();
         let tables = self.catalogue.tables().await?;
         let unfinished = tables.iter().filter(|table| table.status == TableStatus::Creating);
         let unfinished: HashSet<TableId> = unfinished.map(|table| table.id).collect();
@@ -110,7 +110,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 Err(error) => waits = Err(error),
             }
         }
-        self.begin_anew(&mut gone).await?;
+        self.control.restores().begin_anew(&mut gone).await?;
         waits?;
         // Reported once, by the last round.
         for id in gone.iter().filter(|_| !replaced) {
@@ -124,7 +124,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Checks the member that a group should have on a shard, and replaces it if it is not whole.
     async fn replace_member(
-        self: &Rc<Self>,
+        self,
         reign: Reign,
         row: &PartitionRow,
         at: Place,
@@ -133,7 +133,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let lost = row.replicas.iter().copied().find(|seat| seat.place == at);
         let Some(lost) = lost else { return Ok(Found::Whole) };
         self.catalogue.check(reign)?;
-        let found = self.state_at(at, row).await?;
+        let found = self.control.groups().state_at(at, row).await?;
         if found.is_some_and(|found| found.member == lost.member) {
             return Ok(Found::Whole);
         }
@@ -144,10 +144,10 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         if unfinished.contains(&row.table) && row.generation != Generation::WITH_CONTENT {
             return Err(waiting(row, "its table is being created"));
         }
-        let replaced = self.replace(reign, row, lost, at).await;
+        let replaced = self.control.groups().replace(reign, row, lost, at).await;
         if replaced.is_err() && unfinished.contains(&row.table) && row.founders.len() > 1 {
             // Its content was to be here and on another core, and nobody may ever lead the group.
-            self.begin_anew(&mut vec![row.id]).await?;
+            self.control.restores().begin_anew(&mut vec![row.id]).await?;
         }
         replaced.map(|()| Found::Replaced)
     }

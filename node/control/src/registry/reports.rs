@@ -112,12 +112,12 @@ impl Reports {
     }
 
     /// Whether these are the reports of this reign.
-    pub(crate) fn are_of(&self, reign: Reign) -> bool {
+    pub(super) fn are_of(&self, reign: Reign) -> bool {
         self.0.borrow().reign == Some(reign)
     }
 
     /// A node's row was written.
-    pub(crate) fn note_node(&self, row: NodeRow) {
+    pub(super) fn note_node(&self, row: NodeRow) {
         self.0.borrow_mut().note(row);
     }
 
@@ -157,12 +157,12 @@ impl Reports {
     }
 
     /// This process has stood still and heard nobody. That says nothing of the others, so silence counts from now on.
-    pub(crate) fn forgive(&self, now_ns: u64) {
+    pub(super) fn forgive(&self, now_ns: u64) {
         self.0.borrow_mut().since_ns = now_ns;
     }
 
     /// The life that a node has entered, if its row has to say so.
-    pub(crate) fn next_life(&self, id: NodeId, now_ns: u64) -> Option<NodeLife> {
+    pub(super) fn next_life(&self, id: NodeId, now_ns: u64) -> Option<NodeLife> {
         let state = self.0.borrow();
         state.nodes.get(&id).and_then(|row| state.next_life(row, now_ns))
     }
@@ -185,7 +185,7 @@ impl Reports {
     }
 
     /// Draws the map anew, if something on it has changed.
-    pub(crate) fn draw_map(&self, catalogue: Vec<Place>, now_ns: u64) {
+    pub(super) fn draw_map(&self, catalogue: Vec<Place>, now_ns: u64) {
         let mut state = self.0.borrow_mut();
         let node = |row: &NodeRow| MapNode {
             address: address_of(row),

@@ -1,11 +1,12 @@
 //! The cluster as placement sees it: the rows of the catalogue, with what shards report of themselves and their groups.
 
+use super::RepairController;
+use crate::ControlError;
 use crate::limits::{COPY_EXPECTED_FOR, GROUPS_PLANNED_MAX, HEAL_EVERY_AT_REST, LEAD_AGAIN_AFTER};
 use crate::placement::{GroupView, NodeView, Step, View};
 use crate::registry::reports::KnownNode;
 use crate::repair::flapping::Ailing;
-use crate::{Control, ControlError};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
 use evenkeel_model::{
     Generation, MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat, Slot, TableId,
@@ -83,7 +84,7 @@ impl Survey {
     }
 
     /// A step of a plan was not taken.
-    pub(crate) fn note_failure(&self, step: &Step, now_ms: u64) {
+    pub(super) fn note_failure(&self, step: &Step, now_ms: u64) {
         if let Step::Lead { partition, member } = *step {
             self.unready.borrow_mut().insert(partition, (member, now_ms));
         }
@@ -97,7 +98,7 @@ impl Survey {
     }
 
     /// Whether nothing has changed since the cluster lacked nothing. It is a change when the last leader is heard.
-    pub(crate) fn is_at_rest(
+    pub(super) fn is_at_rest(
         &self,
         basis: Basis,
         now_ns: u64,
@@ -116,7 +117,7 @@ impl Survey {
     }
 
     /// The cluster lacks nothing, as far as is known of these groups.
-    pub(crate) fn rest(&self, basis: Basis, now_ns: u64, groups: &[GroupView]) {
+    pub(super) fn rest(&self, basis: Basis, now_ns: u64, groups: &[GroupView]) {
         let unheard = groups.iter().filter(|group| group.leader.is_none()).map(|group| group.id).collect();
         let until_ns = now_ns + HEAL_EVERY_AT_REST.as_nanos() as u64;
         self.rest.replace(Some(Rest { basis, until_ns, unheard }));
@@ -140,43 +141,43 @@ impl Survey {
     }
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+impl RepairController<'_> {
     /// All nodes on record, as they are now.
-    pub(crate) fn node_views(&self) -> Vec<NodeView> {
-        let nodes = self.reports.nodes(self.parts.runtime.now_ns());
+    pub(crate) fn node_views(self) -> Vec<NodeView> {
+        let nodes = self.reports.nodes(self.runtime.now_ns());
         nodes.into_iter().map(|known| self.node_view(known)).collect()
     }
 
     /// A node as placement sees it: one that keeps losing members is not as good as it says.
-    pub(crate) fn node_view(&self, known: KnownNode) -> NodeView {
+    pub(crate) fn node_view(self, known: KnownNode) -> NodeView {
         let mut view = NodeView::from(known);
         if view.life == NodeLife::Up {
             let mut ailing = self.survey.ailing.borrow_mut();
             (view.life, view.since_ms) =
-                ailing.life(view.id, view.since_ms, self.now_ms(), (self.parts.replace_after)());
+                ailing.life(view.id, view.since_ms, self.control.now_ms(), (self.control.replace_after)());
         }
         view
     }
 
     /// The cluster as it is now. Groups without a table are left out: they are being made, or removed.
-    pub(crate) async fn view(&self) -> Result<View, ControlError> {
+    pub(crate) async fn view(self) -> Result<View, ControlError> {
         let tables = self.catalogue.tables().await?;
         let mut tables: HashMap<TableId, TableStatus> =
             tables.into_iter().map(|table| (table.id, table.status)).collect();
         tables.insert(TableId::CATALOGUE, TableStatus::Active);
         let rows = self.catalogue.partitions().await?;
-        let (now_ms, survey) = (self.now_ms(), &self.survey);
-        let overdue_after = (self.parts.replace_after)().saturating_add(COPY_EXPECTED_FOR);
-        let under_way = self.changes.steps();
+        let (now_ms, survey) = (self.control.now_ms(), self.survey);
+        let overdue_after = (self.control.replace_after)().saturating_add(COPY_EXPECTED_FOR);
+        let under_way = self.control.changes.steps();
         let steps: HashSet<PartitionId> = under_way.iter().map(|step| step.partition()).collect();
         let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < LEAD_AGAIN_AFTER.as_millis() as u64;
         survey.unready.borrow_mut().retain(|_, (_, at_ms)| is_recent(*at_ms));
         // A new replica of these might crash its node too.
-        let quarantined = self.quarantined();
+        let quarantined = self.control.quarantined();
         let group = |row: PartitionRow| {
             let status = tables.get(&row.table)?;
             let known = self.reports.group(row.id).filter(|known| known.generation == row.generation);
-            let is_held = self.changes.is_busy(row.id) && !steps.contains(&row.id);
+            let is_held = self.control.changes.is_busy(row.id) && !steps.contains(&row.id);
             // One that has begun with content gets its other members before anybody relies on it.
             let grows = *status == TableStatus::Creating && row.generation == Generation::WITH_CONTENT;
             let is_open = *status == TableStatus::Active || grows;

@@ -15,7 +15,7 @@ pub(super) struct OutageLog {
 }
 
 impl OutageLog {
-    pub(super) fn new(own: Place, now_ns: u64) -> OutageLog {
+    pub(crate) fn new(own: Place, now_ns: u64) -> OutageLog {
         OutageLog { own, since_ns: now_ns, next_seconds: LOG_AFTER_SECONDS }
     }
 

@@ -2,12 +2,13 @@
 //!
 //! Nothing is kept of those that are not: whoever still wants a split says so again.
 
+use super::SplitController;
+use crate::ControlError;
 use crate::DropGuard;
 use crate::catalogue::Reign;
 use crate::limits::{PARTITIONS_A_SHARD_MAX, SPLITS_AT_ONCE};
 use crate::placement::shard_count;
-use crate::{Control, ControlError};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::Runtime;
 use evenkeel_model::aside::split_key;
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableRow, TableStatus};
 use evenkeel_model::limits::INDEX_KEY_BYTES_MAX;
@@ -16,32 +17,29 @@ use evenkeel_partition::Job;
 use evenkeel_wire::message::{ShardWishes, SplitReason, SplitWish};
 use std::rc::Rc;
 
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// Has partitions split as their leaders wish, as far as that is possible now and of use.
-    ///
-    /// # Errors
-    /// If this member does not lead the catalogue.
-    pub fn hear_wishes(self: &Rc<Self>, wishes: &ShardWishes) -> Result<(), ControlError> {
+impl SplitController<'_> {
+    /// See [`crate::Control::hear_wishes`].
+    pub(crate) fn hear_wishes(self, wishes: &ShardWishes) -> Result<(), ControlError> {
         let reign = self.catalogue.reign()?;
-        self.is_heard_in(reign)?;
+        self.control.registry().is_heard_in(reign)?;
         // Shards have their turns: it may take reading the whole catalogue to decide on a wish.
-        if self.closing.get() || self.splits.is_choosing.replace(true) {
+        if self.control.is_closing() || self.splits.is_choosing.replace(true) {
             return Ok(());
         }
-        let (control, wishes) = (Rc::clone(self), wishes.wishes.clone());
-        self.parts.runtime.spawn(async move {
+        let (control, wishes) = (Rc::clone(self.control), wishes.wishes.clone());
+        self.runtime.spawn(async move {
             let _end = (control.begin_work(), DropGuard(|| control.splits.is_choosing.set(false)));
-            let planned = control.choose(reign, &wishes).await;
-            control.parts.shard.health().record(Job::Split, None, &planned);
+            let planned = control.splits().choose(reign, &wishes).await;
+            control.shard.health().record(Job::Split, None, &planned);
         });
         Ok(())
     }
 
     /// Begins with the splits that are possible and of use, the first wishes first.
-    async fn choose(self: &Rc<Self>, reign: Reign, wishes: &[SplitWish]) -> Result<(), ControlError> {
+    async fn choose(self, reign: Reign, wishes: &[SplitWish]) -> Result<(), ControlError> {
         let tables = self.catalogue.tables().await?;
         for wish in wishes {
-            if self.closing.get() || self.splits.count() >= SPLITS_AT_ONCE {
+            if self.control.is_closing() || self.splits.count() >= SPLITS_AT_ONCE {
                 return Ok(());
             }
             let Some(row) = self.catalogue.partition_row(wish.partition).await? else { continue };
@@ -50,7 +48,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             if self.split_at(table, &row, wish).is_none() {
                 continue;
             }
-            let Some(hold) = self.hold(row.id, None) else { continue };
+            let Some(hold) = self.control.groups().hold(row.id, None) else { continue };
             if let Some(split) = self.plan_split(reign, &table.name, wish).await? {
                 self.split_in_background(reign, &table.name, row.id, &split, Some(hold));
             }
@@ -60,7 +58,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Writes down how a partition is to be split, unless that is impossible or of no use.
     async fn plan_split(
-        &self,
+        self,
         reign: Reign,
         table: &str,
         wish: &SplitWish,
@@ -68,7 +66,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         if wish.reason == SplitReason::Traffic && !self.may_spread(table).await? {
             return Ok(None);
         }
-        let _turn = self.turn_of(table).await?;
+        let _turn = self.catalogue.turn_of(table).await?;
         self.catalogue.check(reign)?;
         let table = self.catalogue.table(table).await?.filter(|table| table.status == TableStatus::Active);
         let row = self.catalogue.partition_row(wish.partition).await?;
@@ -80,7 +78,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             // From now on the partitions of the table are looked for everywhere.
             self.catalogue.put_table(reign, &TableRow { is_split: true, ..table }).await?;
         }
-        let left = self.take_ids(reign, 2).await?;
+        let left = self.catalogue.take_ids(reign, 2).await?;
         let (left, right) = (PartitionId(left), PartitionId(left + 1));
         let split = PlannedSplit { key, left, right };
         let planned = PartitionRow { split: Some(split.clone()), ..row };
@@ -89,17 +87,18 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Whether more partitions would spread the traffic of a table further.
-    async fn may_spread(&self, table: &str) -> Result<bool, ControlError> {
+    async fn may_spread(self, table: &str) -> Result<bool, ControlError> {
         let Some(table) = self.catalogue.table(table).await? else { return Ok(false) };
         let rows = self.catalogue.partitions_of(&table).await?;
         let planned = rows.iter().filter(|row| row.split.is_some()).count();
-        Ok(rows.len() + planned < PARTITIONS_A_SHARD_MAX * shard_count(&self.node_views()))
+        Ok(rows.len() + planned < PARTITIONS_A_SHARD_MAX * shard_count(&self.control.repair().node_views()))
     }
 
     /// Where a partition is split if it can be as it is wished, or nearly so. Its group would have to be healed first if it
     /// lacks a copy, and the key might be the wrong one by then.
-    fn split_at(&self, table: &TableRow, row: &PartitionRow, wish: &SplitWish) -> Option<Vec<u8>> {
-        let is_there = |seat: &Seat| seat.kind == MemberKind::Storage && !self.is_away(seat.place.node);
+    fn split_at(self, table: &TableRow, row: &PartitionRow, wish: &SplitWish) -> Option<Vec<u8>> {
+        let is_there =
+            |seat: &Seat| seat.kind == MemberKind::Storage && !self.control.is_away(seat.place.node);
         let may_split = row.generation == wish.generation
             && row.split.is_none()
             && row.unmade.is_empty()

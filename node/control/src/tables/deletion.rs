@@ -10,15 +10,16 @@
 //!
 //! Of a partition that is being split, the halves go as well. They have no rows yet, but the row of the whole names them.
 
+use crate::background::Chore;
 use crate::catalogue::Reign;
+use crate::control::controller;
 use crate::groups::members_of;
 use crate::groups::reconfiguration::{Hold, waiting};
 use crate::groups::row_sync::is_newer;
 use crate::limits::GROUPS_AT_ONCE;
 use crate::placement::NodeView;
-use crate::together::all;
 use crate::{Control, ControlError, StepError};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::together::all;
 use evenkeel_model::catalogue::{PartitionRow, TableRow, partition_key, recovery_key, table_key, told_key};
 use evenkeel_model::{MemberId, NodeId, NodeLife, PartitionId, TableId};
 use std::collections::HashSet;
@@ -35,13 +36,14 @@ struct Dropped {
     is_alive: bool,
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+controller! {
+    /// Drops the replicas of deleted tables.
+    struct CleanupController { sweeping: Chore }
+}
+
+impl CleanupController<'_> {
     /// Drops the groups of a table, and then the table. Fails as long as a group has not lost its majority.
-    pub(crate) async fn remove_table(
-        self: &Rc<Self>,
-        reign: Reign,
-        table: &TableRow,
-    ) -> Result<(), StepError> {
+    pub(super) async fn remove_table(self, reign: Reign, table: &TableRow) -> Result<(), StepError> {
         // Reads the rows again: a node may have taken another's place since the deletion began.
         let rows = self.catalogue.partitions_of(table).await?;
         let (rows, _holds) = self.seize(reign, rows).await?;
@@ -51,7 +53,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             return Err(error);
         }
         let partitions = dropped.whole.iter().map(|&id| partition_key(id));
-        let recovery = self.need_archive().await.ok().map(|()| recovery_key(table.id));
+        let recovery = self.control.backups().need_archive().await.ok().map(|()| recovery_key(table.id));
         let keys = [table_key(&table.name), told_key(table.id)].into_iter().chain(recovery).chain(partitions);
         let mut removed = all(keys.map(|key| self.catalogue.delete(reign, key))).await.into_iter();
         // Once the table's row is gone, its name may be given to another table. So the groups' rows must not make this
@@ -64,13 +66,19 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Drops what is left of groups without a table, until nothing is left.
-    pub(crate) fn sweep_in_background(self: &Rc<Self>, reign: Reign) {
-        let work =
-            move |control: Rc<Control<D, R>>| async move { control.at_leisure(control.sweep(reign)).await };
-        self.chore(reign, |control| &control.sweeping, "dropping replicas of deleted tables", work);
+    pub(crate) fn sweep_in_background(self, reign: Reign) {
+        let work = move |control: Rc<Control>| async move {
+            control.at_leisure(control.cleanup().sweep(reign)).await
+        };
+        self.control.chore(
+            reign,
+            |control| control.cleanup().sweeping,
+            "dropping replicas of deleted tables",
+            work,
+        );
     }
 
-    async fn sweep(self: &Rc<Self>, reign: Reign) -> Result<(), StepError> {
+    async fn sweep(self, reign: Reign) -> Result<(), StepError> {
         let mut orphans = self.orphans().await?;
         let mut last = Ok(());
         while !orphans.is_empty() {
@@ -94,8 +102,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// The partitions whose tables are gone. Takes the turn to change the catalogue, because a table that is being made
     /// has partition rows before it has a row of its own.
-    pub(crate) async fn orphans(&self) -> Result<Vec<PartitionRow>, ControlError> {
-        let _turn = self.turn().await?;
+    pub(crate) async fn orphans(self) -> Result<Vec<PartitionRow>, ControlError> {
+        let _turn = self.catalogue.turn().await?;
         let mut known: HashSet<TableId> =
             self.catalogue.tables().await?.iter().map(|table| table.id).collect();
         known.insert(TableId::CATALOGUE);
@@ -105,7 +113,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Nodes that never come back: their disks are gone, with all they held.
-    pub(crate) async fn gone(&self) -> Result<HashSet<NodeId>, ControlError> {
+    pub(super) async fn gone(self) -> Result<HashSet<NodeId>, ControlError> {
         let rows = self.catalogue.nodes().await?;
         let removed = rows.iter().filter(|row| row.life == NodeLife::Gone).map(|row| row.id);
         Ok(rows.iter().filter_map(|row| row.replaces).chain(removed).collect())
@@ -114,26 +122,26 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     /// Has nobody else change the members of groups, until what is returned with their rows is dropped. The rows list
     /// the present members, as far as these are known.
     async fn seize(
-        self: &Rc<Self>,
+        self,
         reign: Reign,
         mut rows: Vec<PartitionRow>,
-    ) -> Result<(Vec<PartitionRow>, Vec<Hold<D, R>>), StepError> {
+    ) -> Result<(Vec<PartitionRow>, Vec<Hold>), StepError> {
         let mut holds = Vec::with_capacity(rows.len());
         // All at once: each may take a moment to end.
-        rows.iter().for_each(|row| self.changes.stop(row.id));
+        rows.iter().for_each(|row| self.control.changes.stop(row.id));
         for row in &mut rows {
-            let Some(hold) = self.hold(row.id, None) else {
+            let Some(hold) = self.control.groups().hold(row.id, None) else {
                 return Err(waiting(row, "its membership is changing"));
             };
             holds.push(hold);
             // A member that is dropped now must not be made again.
             let unmade = std::mem::take(&mut row.unmade);
             if !unmade.is_empty() {
-                self.strike_unmade(reign, row.id, &unmade).await?;
+                self.control.groups().strike_unmade(reign, row.id, &unmade).await?;
             }
             let known = self.reports.group(row.id).filter(|known| known.generation == row.generation);
             if let Some(known) = known.filter(|known| is_newer(&known.seats, &row.replicas)) {
-                self.follow(reign, row, known.seats.clone()).await?;
+                self.control.groups().follow(reign, row, known.seats.clone()).await?;
                 row.replicas = known.seats;
             }
         }
@@ -141,28 +149,30 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Whether a node's copies are made on others, because it never comes back or has been down for too long.
-    pub(crate) fn is_given_up(&self, node: &NodeView) -> bool {
-        node.is_given_up(self.now_ms(), (self.parts.replace_after)().as_millis() as u64)
+    pub(crate) fn is_given_up(self, node: &NodeView) -> bool {
+        node.is_given_up(self.control.now_ms(), (self.control.replace_after)().as_millis() as u64)
     }
 
     /// All nodes that are given up.
-    pub(crate) fn given_up(&self) -> HashSet<NodeId> {
-        self.node_views().iter().filter(|node| self.is_given_up(node)).map(|node| node.id).collect()
+    pub(crate) fn given_up(self) -> HashSet<NodeId> {
+        self.control
+            .repair()
+            .node_views()
+            .iter()
+            .filter(|node| self.is_given_up(node))
+            .map(|node| node.id)
+            .collect()
     }
 
     /// Drops the members of groups, all at the same time.
-    async fn drop_groups(
-        self: &Rc<Self>,
-        reign: Reign,
-        rows: Vec<PartitionRow>,
-    ) -> Result<Dropped, ControlError> {
+    async fn drop_groups(self, reign: Reign, rows: Vec<PartitionRow>) -> Result<Dropped, ControlError> {
         let gone = self.gone().await?;
         let rows: Vec<Rc<PartitionRow>> = rows.into_iter().map(Rc::new).collect();
         let present = rows.iter().flat_map(members_of).filter(|(_, seat)| !gone.contains(&seat.place.node));
-        let drop = move |control: Rc<Control<D, R>>, row: Rc<PartitionRow>, seat| async move {
-            control.drop_member(reign, &row, &seat).await
+        let drop = move |control: Rc<Control>, row: Rc<PartitionRow>, seat| async move {
+            control.groups().drop_member(reign, &row, &seat).await
         };
-        let mut left = self.for_members(present, drop).await;
+        let mut left = self.control.groups().for_members(present, drop).await;
         let given_up = self.given_up();
         let mut dropped = Dropped::default();
         for row in rows {

@@ -2,12 +2,13 @@
 //!
 //! Whether a wish is possible is said in DynamoDB's words where it has some.
 
+use super::TableController;
+use crate::ControlError;
 use crate::catalogue::Reign;
 use crate::limits::RETRY_PAUSE;
 use crate::tables::indexes::has_index_under_way;
 use crate::tables::validation::{check_duties, throughput};
-use crate::{Control, ControlError};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::Runtime;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::duties::{Expiry, GlobalIndex, IndexStatus, Stream};
 use evenkeel_model::catalogue::{Duties, FIRST_VERSION, RowError, TableRow, Throughput};
@@ -17,19 +18,15 @@ use evenkeel_wire::message::{
     ArchivedStreamChange, ArchivedUpdateFullTable,
 };
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// The throughput of global indexes, by their names, as far as it was named: nothing for on demand.
 pub(crate) type Throughputs = BTreeMap<String, Option<Throughput>>;
 
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// As [`Control::create_table`], for a table that has more to do than keep its items.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn create_full_table(
-        self: &Rc<Self>,
+impl TableController<'_> {
+    /// See [`crate::Control::create_full_table`].
+    pub(crate) async fn create_full_table(
+        self,
         asked: &ArchivedCreateFullTable<'_>,
         patience: Duration,
     ) -> Result<Vec<u8>, ControlError> {
@@ -43,17 +40,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         self.make_table(table, &throughputs, None, patience).await
     }
 
-    /// As [`Control::update_table`], also for what a table does besides keeping its items. Returns when its partitions know
-    /// that, unless it takes longer than `patience` or is about an index.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn update_full_table(
-        self: &Rc<Self>,
+    /// See [`crate::Control::update_full_table`].
+    pub(crate) async fn update_full_table(
+        self,
         asked: &ArchivedUpdateFullTable,
         patience: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        let began_ns = self.parts.runtime.now_ns();
+        let began_ns = self.runtime.now_ns();
         if asked.index.is_some() || asked.stream.is_some() || asked.expiry.is_some() {
             self.until_duties_are_read(patience).await?;
         }
@@ -70,29 +63,31 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Waits until all members of the catalogue can read what tables have to do: another one that leads would forget it.
     /// One that is away is soon replaced.
-    pub(crate) async fn until_duties_are_read(&self, patience: Duration) -> Result<(), ControlError> {
-        let began_ns = self.parts.runtime.now_ns();
+    pub(crate) async fn until_duties_are_read(self, patience: Duration) -> Result<(), ControlError> {
+        let began_ns = self.runtime.now_ns();
         while !self.catalogue.partition().reads_duties() {
             self.catalogue.reign()?;
-            if self.parts.runtime.now_ns() - began_ns >= patience.as_nanos() as u64 {
+            if self.runtime.now_ns() - began_ns >= patience.as_nanos() as u64 {
                 let text = "indexes, streams, TTL and transactions require all nodes to be up on this version; \
                      upgrade them, then run `evenkeel rollout --finish`";
                 return Err(ControlError::Invalid(text.to_owned()));
             }
-            self.parts.runtime.sleep(RETRY_PAUSE).await;
+            self.runtime.sleep(RETRY_PAUSE).await;
         }
         Ok(())
     }
 
     /// Changes the row of a table as far as its duties go. Yields the rows of indexes that change with it.
-    pub(crate) async fn change_duties(
-        self: &Rc<Self>,
+    pub(super) async fn change_duties(
+        self,
         reign: Reign,
         table: &mut TableRow,
         asked: Option<&ArchivedUpdateFullTable>,
     ) -> Result<Vec<TableRow>, ControlError> {
-        let now_ms = self.now_ms();
-        let Some(asked) = asked else { return self.pay_for_indexes(table, &Throughputs::new()).await };
+        let now_ms = self.control.now_ms();
+        let Some(asked) = asked else {
+            return self.control.indexes().pay_for_indexes(table, &Throughputs::new()).await;
+        };
         if let Some(change) = asked.stream.as_ref() {
             change_stream(table, change, now_ms)?;
         }
@@ -104,8 +99,10 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         }
         check_duties(table)?;
         let throughputs = throughputs(&asked.billings, table)?;
-        let mut rows = self.pay_for_indexes(table, &throughputs).await?;
-        rows.extend(self.or_sweep(reign, self.lay_out_indexes(reign, table, &throughputs)).await?);
+        let mut rows = self.control.indexes().pay_for_indexes(table, &throughputs).await?;
+        rows.extend(
+            self.or_sweep(reign, self.control.indexes().lay_out_indexes(reign, table, &throughputs)).await?,
+        );
         Ok(rows)
     }
 }

@@ -13,19 +13,19 @@
 
 use crate::DropGuard;
 use crate::catalogue::Reign;
+use crate::control::controller;
 use crate::groups::reconfiguration::waiting;
 use crate::limits::{GROUPS_AT_ONCE, ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX};
-use crate::orders;
 use crate::tables::features::Throughputs;
 use crate::tables::new_table;
-use crate::together::all;
-use crate::{Control, ControlError, StepError};
-use evenkeel_host::{Disk, Runtime};
+use crate::{ControlError, StepError};
+use evenkeel_host::together::all;
 use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus, Role, index_table};
 use evenkeel_model::catalogue::{Duties, FIRST_VERSION, PartitionRow, TableRow, TableStatus, Throughput};
 use evenkeel_model::{KeySchema, PartitionId, Place, TableId};
 use evenkeel_partition::Job;
 use evenkeel_wire::message::AskFeed;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -52,15 +52,20 @@ struct Filling {
     pause: Duration,
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+controller! {
+    /// Creates, backfills and deletes global indexes.
+    struct IndexController { indexing: RefCell<BTreeSet<(Reign, TableId)>> }
+}
+
+impl IndexController<'_> {
     /// The row of an index's hidden table.
-    async fn hidden(&self, table: &str, index: &GlobalIndex) -> Result<Option<TableRow>, ControlError> {
+    async fn hidden(self, table: &str, index: &GlobalIndex) -> Result<Option<TableRow>, ControlError> {
         let row = self.catalogue.table(&index_table(table, &index.name)).await?;
         Ok(row.filter(|row| row.id == index.table))
     }
 
     /// The rows of all hidden tables of a table.
-    pub(crate) async fn indexes_of(&self, table: &TableRow) -> Result<Vec<TableRow>, ControlError> {
+    pub(super) async fn indexes_of(self, table: &TableRow) -> Result<Vec<TableRow>, ControlError> {
         let mut rows = Vec::with_capacity(table.duties.global.len());
         for index in &table.duties.global {
             rows.extend(self.hidden(&table.name, index).await?);
@@ -69,12 +74,12 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Has the indexes of a table paid for as `throughputs` say, and like the table; yields the rows that change.
-    pub(crate) async fn pay_for_indexes(
-        &self,
+    pub(super) async fn pay_for_indexes(
+        self,
         table: &TableRow,
         throughputs: &Throughputs,
     ) -> Result<Vec<TableRow>, ControlError> {
-        let now_ms = self.now_ms();
+        let now_ms = self.control.now_ms();
         let mut changed = Vec::new();
         for index in &table.duties.global {
             let Some(mut row) = self.hidden(&table.name, index).await? else { continue };
@@ -91,8 +96,8 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Lays out the hidden tables of a table's new indexes; yields their rows, which the caller writes with that of the
     /// table.
-    pub(crate) async fn lay_out_indexes(
-        &self,
+    pub(super) async fn lay_out_indexes(
+        self,
         reign: Reign,
         table: &mut TableRow,
         throughputs: &Throughputs,
@@ -108,7 +113,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
                 // A table that is gone has left it behind.
                 return Err(ControlError::InUse { name: former.name, status: former.status });
             }
-            let (row, _) = self.lay_out(reign, row).await?;
+            let (row, _) = self.control.tables().lay_out(reign, row).await?;
             table.duties.global[at].table = row.id;
             rows.push(row);
         }
@@ -116,13 +121,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Makes or deletes a hidden table as its row says.
-    pub(crate) async fn finish_index(self: &Rc<Self>, reign: Reign, name: String) -> Result<(), StepError> {
+    pub(super) async fn finish_index(self, reign: Reign, name: String) -> Result<(), StepError> {
         let is_begun = |row: &TableRow| row.status != TableStatus::Active;
         while let Some(row) = self.catalogue.table(&name).await?.filter(is_begun) {
             let partitions = self.catalogue.partitions_of(&row).await?;
             let partitions: Vec<_> = partitions.into_iter().map(Rc::new).collect();
-            match self.finish_alone(reign, &row, &partitions).await {
-                Err(StepError::Lost(_)) => drop(self.lay_out_again(reign, &row).await?),
+            match self.control.tables().finish_alone(reign, &row, &partitions).await {
+                Err(StepError::Lost(_)) => drop(self.control.tables().lay_out_again(reign, &row).await?),
                 finished => return finished,
             }
         }
@@ -130,27 +135,27 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Has the indexes of a table come to their last step. One task does so for each table.
-    pub(crate) fn see_to_indexes_in_background(self: &Rc<Self>, reign: Reign, table: &TableRow) {
+    pub(crate) fn see_to_indexes_in_background(self, reign: Reign, table: &TableRow) {
         let id = table.id;
         if !self.indexing.borrow_mut().insert((reign, id)) {
             return;
         }
-        let control = Rc::clone(self);
+        let control = Rc::clone(self.control);
         let end = DropGuard(move || {
-            control.indexing.borrow_mut().remove(&(reign, id));
+            control.indexes().indexing.borrow_mut().remove(&(reign, id));
         });
         let name = Rc::<str>::from(table.name.as_str());
-        self.in_background(reign, format!("indexes of table {name}"), move |control| {
+        self.control.in_background(reign, format!("indexes of table {name}"), move |control| {
             let (name, _until_done) = (Rc::clone(&name), &end);
-            async move { control.see_to_indexes(reign, id, &name).await }
+            async move { control.indexes().see_to_indexes(reign, id, &name).await }
         });
     }
 
-    async fn see_to_indexes(self: &Rc<Self>, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
+    async fn see_to_indexes(self, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
         let mut filling = Filling::default();
         while let Some(need) = self.next_need(reign, id, name, &mut filling).await? {
             match need {
-                Need::Tell => self.tell_settings(reign, id, name).await?,
+                Need::Tell => self.control.tables().tell_settings(reign, id, name).await?,
                 Need::Finish(hidden) => self.finish_index(reign, hidden).await?,
                 Need::Fill => self.ask_for_items(&mut filling).await?,
             }
@@ -161,13 +166,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     /// Writes down the next step of an index, if it has come that far. Yields what has to be done next; nothing if all
     /// indexes are at their last step. That is found out in the turn in which others would begin something.
     async fn next_need(
-        &self,
+        self,
         reign: Reign,
         id: TableId,
         name: &str,
         filling: &mut Filling,
     ) -> Result<Option<Need>, StepError> {
-        let _turn = self.turn_of(name).await?;
+        let _turn = self.catalogue.turn_of(name).await?;
         self.catalogue.check(reign)?;
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(mut table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(None) };
@@ -200,7 +205,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
             }
             _ => return Ok(Some(Need::Finish(hidden))),
         }
-        table.count_change(before, &were, self.now_ms());
+        table.count_change(before, &were, self.control.now_ms());
         self.catalogue.put_table(reign, &table).await?;
         Ok(Some(Need::Tell))
     }
@@ -208,7 +213,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     /// Whether all present partitions of a table have sent an index what they had. The caller has the table's turn, so
     /// there are no others.
     async fn is_filled(
-        &self,
+        self,
         table: &TableRow,
         index: TableId,
         filling: &mut Filling,
@@ -224,13 +229,13 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Asks some partitions whether they have sent an index all their items, and pauses if one has not.
-    async fn ask_for_items(&self, filling: &mut Filling) -> Result<(), StepError> {
+    async fn ask_for_items(self, filling: &mut Filling) -> Result<(), StepError> {
         let first = filling.left.len().saturating_sub(GROUPS_AT_ONCE);
         let asked = filling.left.split_off(first);
         let answers = all(asked.iter().map(|row| self.has_sent_items(row, filling.index))).await;
         let are_done = answers.iter().all(|answer| matches!(answer, Ok(true)));
         for (row, answer) in asked.into_iter().zip(answers) {
-            self.parts.shard.health().record(Job::Backfill, row.id, &answer);
+            self.control.shard.health().record(Job::Backfill, row.id, &answer);
             match answer {
                 Ok(true) => {
                     filling.done.insert(row.id);
@@ -245,24 +250,21 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         if are_done {
             return Ok(());
         }
-        if self.closing.get() {
+        if self.control.is_closing() {
             return Err(StepError::Waiting("the next catalogue leader resumes polling".to_owned()));
         }
-        // Nobody waits for the end of a pause when somebody else leads the catalogue.
-        let deposed = self.catalogue.partition().until_leading(false);
-        self.parts.runtime.within(filling.pause, deposed).await;
+        self.catalogue.sleep_while_leading(filling.pause).await;
         filling.pause = (filling.pause * 2).min(ORDER_AGAIN_AFTER_MAX);
         Ok(())
     }
 
-    async fn has_sent_items(&self, row: &PartitionRow, index: TableId) -> Result<bool, StepError> {
+    async fn has_sent_items(self, row: &PartitionRow, index: TableId) -> Result<bool, StepError> {
         let asked = AskFeed { partition: row.id, generation: row.generation };
-        let ask = async |at: Place| match at == self.parts.own {
-            true => orders::feed_state(&self.parts.shard, &asked)
-                .map_err(|error| waiting(row, &error.to_string())),
-            false => self.parts.members.ask_feed(at, &asked).await.map_err(StepError::from),
+        let ask = async |at: Place| match at == self.control.own {
+            true => self.control.shard.feed_state(&asked).map_err(|error| waiting(row, &error.to_string())),
+            false => self.control.members.ask_feed(at, &asked).await.map_err(StepError::from),
         };
-        let feed = self.ask_leader(row, ask).await?;
+        let feed = self.control.groups().ask_leader(row, ask).await?;
         Ok(feed.sent.iter().any(|sent| sent.index == index && sent.is_filled))
     }
 }

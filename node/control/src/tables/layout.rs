@@ -1,30 +1,29 @@
 //! New tables are laid out on the nodes that are there. If a group loses its majority before the table is made, nobody
 //! can lead it and have its members replaced. Then the table is laid out again.
 
+use super::TableController;
 use crate::catalogue::Reign;
 use crate::limits::PARTITIONS_AT_CREATION_MAX;
 use crate::members::CallError;
 use crate::placement::NodeView;
 use crate::tables::indexes::table_of;
-use crate::together::all;
-use crate::{Control, ControlError, StepError, placement};
-use evenkeel_host::{Disk, Runtime};
+use crate::{ControlError, StepError, placement};
+use evenkeel_host::together::all;
 use evenkeel_model::catalogue::duties::Role;
 use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus};
 use evenkeel_model::{MemberId, NodeLife, TableId};
-use std::rc::Rc;
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+impl TableController<'_> {
     /// Gives a table that is to be made an id that was never used, and writes the rows of its partitions. The caller writes
-    /// that of the table next, and does both within [`Control::or_sweep`].
-    pub(crate) async fn lay_out(
-        &self,
+    /// that of the table next, and does both within [`Self::or_sweep`].
+    pub(super) async fn lay_out(
+        self,
         reign: Reign,
         table: TableRow,
     ) -> Result<(TableRow, Vec<PartitionRow>), ControlError> {
-        let nodes = self.nodes_to_place_on().await?;
+        let nodes = self.control.registry().nodes_to_place_on().await?;
         let count = placement::shard_count(&nodes).min(PARTITIONS_AT_CREATION_MAX);
-        let first = self.take_ids(reign, count as u64 + 1).await?;
+        let first = self.catalogue.take_ids(reign, count as u64 + 1).await?;
         let table = TableRow { id: TableId(first), ..table };
         let partitions = placement::place(&nodes, table.id, first + 1, count);
         let written = partitions.iter().map(|partition| self.catalogue.put_partition(reign, partition));
@@ -34,22 +33,22 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Does some of the writes by which tables are laid out. If they fail, rows of partitions may be there without that of
     /// their table, and are swept.
-    pub(crate) async fn or_sweep<T>(
-        self: &Rc<Self>,
+    pub(super) async fn or_sweep<T>(
+        self,
         reign: Reign,
         writes: impl Future<Output = Result<T, ControlError>>,
     ) -> Result<T, ControlError> {
-        writes.await.inspect_err(|_| self.sweep_in_background(reign))
+        writes.await.inspect_err(|_| self.control.cleanup().sweep_in_background(reign))
     }
 
     /// Lays a table out again that is still being made, so nobody has written to it. Its former partitions then have no
     /// table, and are swept. Yields nothing if the table is another one by now.
-    pub(crate) async fn lay_out_again(
-        self: &Rc<Self>,
+    pub(super) async fn lay_out_again(
+        self,
         reign: Reign,
         table: &TableRow,
     ) -> Result<Option<(TableRow, Vec<PartitionRow>)>, ControlError> {
-        let turn = self.turn_of(&table.name).await?;
+        let turn = self.catalogue.turn_of(&table.name).await?;
         let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
         let Some(now) = self.catalogue.table(&table.name).await?.filter(is_same) else { return Ok(None) };
         let writes = async {
@@ -66,7 +65,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         let (again, partitions) = self.or_sweep(reign, writes).await?;
         drop(turn);
         tracing::info!("placing table {} again: nodes were lost during its creation", again.name);
-        self.sweep_in_background(reign);
+        self.control.cleanup().sweep_in_background(reign);
         Ok(Some((again, partitions)))
     }
 
@@ -75,14 +74,14 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     /// have forgotten it: the shard is whole again only when the table is made, or laid out under numbers that it cannot
     /// have forgotten. Beside one of these, a node that is away is not waited for: it may never come back.
     pub(crate) async fn is_lost(
-        &self,
+        self,
         row: &PartitionRow,
         left: &[(MemberId, StepError)],
     ) -> Result<bool, ControlError> {
-        let mut gone = self.gone().await?;
-        let nodes = self.node_views();
+        let mut gone = self.control.cleanup().gone().await?;
+        let nodes = self.control.repair().node_views();
         let has_heir = |lost: &&NodeView| {
-            self.is_given_up(lost)
+            self.control.cleanup().is_given_up(lost)
                 && nodes.iter().any(|node| node.zone == lost.zone && node.life == NodeLife::Up)
         };
         gone.extend(nodes.iter().filter(has_heir).map(|lost| lost.id));
@@ -94,7 +93,7 @@ impl<D: Disk, R: Runtime> Control<D, R> {
         };
         let is_forgotten = |member: MemberId| {
             let seat = row.replicas.iter().find(|seat| seat.member == member);
-            seat.is_some_and(|seat| self.may_be_forgotten(seat.place, row.id))
+            seat.is_some_and(|seat| self.control.rejoins().may_be_forgotten(seat.place, row.id))
         };
         let is_lost = |(member, error): &&(MemberId, StepError)| {
             is_gone(*member) || is_refused(error) || matches!(error, StepError::Away(_))

@@ -1,25 +1,21 @@
 //! The ledger of transactions: a hidden table, made when the first transaction needs it.
 
+use super::TableController;
+use crate::ControlError;
 use crate::tables::features::Throughputs;
 use crate::tables::new_table;
-use crate::{Control, ControlError};
-use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::duties::{Expiry, LEDGER, Role, ledger};
 use evenkeel_model::catalogue::{Duties, FIRST_VERSION, TableRow};
 use evenkeel_model::encode_item;
-use std::rc::Rc;
 use std::time::Duration;
 
-impl<D: Disk, R: Runtime> Control<D, R> {
-    /// Makes the ledger, unless it is there; yields its row as [`Control::create_table`] does.
-    ///
-    /// # Errors
-    /// See [`ControlError`].
-    pub async fn make_ledger(self: &Rc<Self>, patience: Duration) -> Result<Vec<u8>, ControlError> {
+impl TableController<'_> {
+    /// See [`crate::Control::make_ledger`].
+    pub(crate) async fn make_ledger(self, patience: Duration) -> Result<Vec<u8>, ControlError> {
         self.until_duties_are_read(patience).await?;
         let expiry = Some(Expiry { attribute: ledger::GONE_AT.to_owned() });
         let duties = Duties { version: FIRST_VERSION, role: Role::Ledger, expiry, ..Duties::default() };
-        let row = new_table(LEDGER.to_owned(), ledger::schema(), None, self.now_ms());
+        let row = new_table(LEDGER.to_owned(), ledger::schema(), None, self.control.now_ms());
         let made = self.make_table(TableRow { duties, ..row }, &Throughputs::new(), None, patience).await;
         if !matches!(made, Err(ControlError::Exists(_) | ControlError::InUse { .. })) {
             return made;

@@ -4,13 +4,12 @@
 //! and again until each group has chosen it. Then a row of the catalogue says so, and the next control plane need not
 //! ask. Telling a group what it knows already changes nothing.
 
+use super::TableController;
 use crate::catalogue::Reign;
 use crate::groups::reconfiguration::waiting;
-use crate::limits::{GROUPS_AT_ONCE, LEADER_PATIENCE, TABLES_AT_ONCE};
-use crate::orders;
-use crate::together::{all, at_most};
-use crate::{Control, ControlError, Finished, StepError};
-use evenkeel_host::{Disk, Runtime};
+use crate::limits::{GROUPS_AT_ONCE, TABLES_AT_ONCE};
+use crate::{ControlError, Finished, StepError};
+use evenkeel_host::together::{all, at_most};
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, TableRow, TableStatus, ToldRow, told_key};
 use evenkeel_model::{Place, TableId, encode_item};
 use evenkeel_partition::WriteError;
@@ -32,23 +31,25 @@ impl From<&TableRow> for News {
     }
 }
 
-impl<D: Disk, R: Runtime> Control<D, R> {
+impl TableController<'_> {
     /// Tells the partitions of a table what its row says by then. What it yields tells when all of them know it.
-    pub(crate) fn tell_settings_in_background(self: &Rc<Self>, reign: Reign, table: &TableRow) -> Finished {
+    pub(super) fn tell_settings_in_background(self, reign: Reign, table: &TableRow) -> Finished {
         let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
-        self.in_background(reign, format!("settings of table {name}"), move |control| {
+        self.control.in_background(reign, format!("settings of table {name}"), move |control| {
             let name = Rc::clone(&name);
-            async move { control.tell_settings(reign, id, &name).await }
+            async move { control.tables().tell_settings(reign, id, &name).await }
         })
     }
 
     /// Tells all partitions that may not know the settings of their tables.
-    pub(crate) fn tell_all_settings_in_background(self: &Rc<Self>, reign: Reign) {
+    pub(crate) fn tell_all_settings_in_background(self, reign: Reign) {
         let what = "sending table settings to partitions".to_owned();
-        self.in_background(reign, what, move |control| async move { control.tell_all_settings(reign).await });
+        self.control.in_background(reign, what, move |control| async move {
+            control.tables().tell_all_settings(reign).await
+        });
     }
 
-    async fn tell_all_settings(self: &Rc<Self>, reign: Reign) -> Result<(), StepError> {
+    async fn tell_all_settings(self, reign: Reign) -> Result<(), StepError> {
         let told = self.catalogue.told().await?;
         let mut told: BTreeMap<TableId, u64> = told.into_iter().map(|row| (row.table, row.version)).collect();
         // In a cluster with single copies a partition may have gone on without its last entries.
@@ -72,11 +73,11 @@ impl<D: Disk, R: Runtime> Control<D, R> {
 
     /// Tells the partitions of a table what its row says, and notes that they know it. If the row changes meanwhile, that
     /// is left to whoever changes it.
-    pub(crate) async fn tell_settings(&self, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
+    pub(super) async fn tell_settings(self, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(()) };
         let told = self.tell_groups(&table).await;
-        let _turn = self.turn_of(name).await?;
+        let _turn = self.catalogue.turn_of(name).await?;
         let now = self.catalogue.table(name).await?.filter(is_open);
         let Some(mut now) = now.filter(|now| now.version == table.version) else {
             // The table is being deleted, or whoever has changed it tells the newer settings.
@@ -100,32 +101,32 @@ impl<D: Disk, R: Runtime> Control<D, R> {
     }
 
     /// Tells all partitions of a table what this row of it says.
-    pub(crate) async fn tell_groups(&self, table: &TableRow) -> Result<(), StepError> {
+    pub(super) async fn tell_groups(self, table: &TableRow) -> Result<(), StepError> {
         let (news, rows) = (News::from(table), self.catalogue.partitions_of(table).await?);
         let told = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| self.tell_group(row, &news))).await;
         told.into_iter().collect()
     }
 
     /// Tells the leader of one group.
-    async fn tell_group(&self, row: &PartitionRow, news: &News) -> Result<(), StepError> {
+    async fn tell_group(self, row: &PartitionRow, news: &News) -> Result<(), StepError> {
         let (partition, generation) = (row.id, row.generation);
         let settings = RenewSettings { partition, generation, settings: news.settings };
         let duties = news.row.as_deref().map(|row| RenewDuties { partition, generation, row });
         let tell = async |at: Place| -> Result<(), StepError> {
-            if at != self.parts.own {
-                self.parts.members.renew_settings(at, &settings).await?;
+            if at != self.control.own {
+                self.control.members.renew_settings(at, &settings).await?;
                 if let Some(duties) = &duties {
-                    self.parts.members.renew_duties(at, duties).await?;
+                    self.control.members.renew_duties(at, duties).await?;
                 }
                 return Ok(());
             }
             let failed = |error: WriteError| waiting(row, &error.to_string());
-            orders::renew_settings(&self.parts.shard, &settings, LEADER_PATIENCE).await.map_err(failed)?;
+            self.control.shard.renew_settings(&settings).await.map_err(failed)?;
             if let Some(duties) = &duties {
-                orders::renew_duties(&self.parts.shard, duties, LEADER_PATIENCE).await.map_err(failed)?;
+                self.control.shard.renew_duties(duties).await.map_err(failed)?;
             }
             Ok(())
         };
-        self.ask_leader(row, tell).await
+        self.control.groups().ask_leader(row, tell).await
     }
 }

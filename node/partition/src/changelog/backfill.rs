@@ -3,10 +3,11 @@
 //! A new index gets items as changes of the feed, made under their latches. So they come before later changes of these
 //! items, and behind earlier ones. A page that is walked twice does no harm.
 
+use super::ChangeLog;
 use crate::error::{ReadError, WriteError};
 use crate::mistakes;
+use crate::partition::Image;
 use crate::partition::multi_write::Beside;
-use crate::partition::{Image, Partition};
 use crate::ttl::{DUE_SINCE_MS_MAX, Due, due_ms, kept_until_ms};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::aside::{Aside, behind_item, is_item};
@@ -47,24 +48,24 @@ enum Found {
     Due(Due),
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// Takes the next items of a walk, at most so many; yields how far it has come. Chosen when it returns.
     ///
     /// # Errors
     /// See [`WriteError`].
-    pub async fn walk(&self, reign: u64, walk: &Walk, items_max: usize) -> Result<Walked, WriteError> {
+    pub async fn walk(self, reign: u64, walk: &Walk, items_max: usize) -> Result<Walked, WriteError> {
         self.walk_filtered(reign, walk, items_max, &|key, _| is_wanted(walk.index, key)).await
     }
 
     /// The same for the rows that `filter` accepts.
     pub(crate) async fn walk_filtered(
-        &self,
+        self,
         reign: u64,
         walk: &Walk,
         items_max: usize,
         filter: RowFilter<'_>,
     ) -> Result<Walked, WriteError> {
-        self.delay_write().await;
+        self.partition.catch_up().delay_write().await;
         let (page, next) = self.rows_from(&walk.from, items_max).await.map_err(WriteError::from_read)?;
         let bytes = page.items.iter().map(|(key, image)| key.len() + image.len()).sum::<usize>() as u64;
         let mut walked = Walked { next, rows: page.items.len(), bytes, slot: Slot(0) };
@@ -72,12 +73,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             page.items.into_iter().filter(|(key, image)| filter(key, image)).collect();
         let careless = self.errs(mistakes::REFILL_WITHOUT_LATCH);
         let keys: Vec<Rc<[u8]>> = rows.iter().map(|(key, _)| key.clone()).filter(|_| !careless).collect();
-        let latches = self.latches.hold_all(&keys).await;
+        let latches = self.partition.latches.hold_all(&keys).await;
         let (mut beside, mut entry_bytes) = (Beside::default(), 0);
         for (key, read) in rows {
             let image = match careless {
                 true => Some(read),
-                false => self.newest(&key).await.map_err(WriteError::from_read)?.image,
+                false => self.partition.newest(&key).await.map_err(WriteError::from_read)?.image,
             };
             let (Some(image), task) = (image, self.work.newest()) else { continue };
             let table = task.as_deref().map(|task| &task.table);
@@ -90,25 +91,25 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             entry_bytes += found_bytes;
             match found {
                 Found::Refill(change) => beside.changes.push(change),
-                Found::Due(due) => beside.put.push((due.row(&self.margin), aside_image(&[]))),
+                Found::Due(due) => beside.put.push((due.row(&self.partition.margin), aside_image(&[]))),
             }
         }
         if entry_bytes > 0 {
-            let proposal = self.propose_many(&[], beside, reign)?;
+            let proposal = self.partition.propose_many(&[], beside, reign)?;
             drop(latches);
-            self.chosen(proposal).await?;
+            self.partition.life.chosen(proposal).await?;
             walked.slot = proposal.slot;
         }
         Ok(walked)
     }
 
     /// Applied rows from a key on, and where to go on behind them. The partition's own rows are left out.
-    async fn rows_from(&self, from: &[u8], most: usize) -> Result<(Page, Option<Vec<u8>>), ReadError> {
-        let (margin, from) = (&self.margin, from.max(&self.row.lower));
+    async fn rows_from(self, from: &[u8], most: usize) -> Result<(Page, Option<Vec<u8>>), ReadError> {
+        let (margin, from) = (&self.partition.margin, from.max(&self.partition.row.lower));
         let is_before = from < margin.begin();
         let (lower, upper) = match is_before {
             true => (from, Some(margin.begin())),
-            false => (from.max(margin.end()), self.row.upper.as_deref()),
+            false => (from.max(margin.end()), self.partition.row.upper.as_deref()),
         };
         if upper.is_some_and(|upper| lower >= upper) {
             // It was split, and the right half goes on.
@@ -116,7 +117,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
         let rows = RangeQuery { lower, upper, reverse: false, items_max: most, bytes_max: PAGE_BYTES_MAX };
-        let page = self.engine.range(self.row.id, rows).await.map_err(|error| self.cannot_read(error))?;
+        let page = self.partition.read_rows(rows).await?;
         let next = match page.items.last().filter(|_| page.more) {
             Some((last, _)) => Some([&last[..], &[0]].concat()),
             None => is_before.then(|| margin.end().to_vec()),
@@ -126,7 +127,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// What a walk makes of a row, by the newest duties. A table without any may have names of transactions.
     fn found(
-        &self,
+        self,
         table: Option<&TableRow>,
         index: TableId,
         key: &[u8],
@@ -157,7 +158,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// When a row is due, if it ever is.
     fn found_due(
-        &self,
+        self,
         table: Option<&TableRow>,
         key: &[u8],
         image: &[u8],
@@ -165,7 +166,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let at_ms = if is_item(key) {
             let expiry = table.and_then(|table| table.duties.expiry.as_ref());
             let Some(expiry) = expiry else { return Ok(None) };
-            let now_ms = self.hub.runtime.wall_ns() / 1_000_000;
+            let now_ms = self.hub().runtime.wall_ns() / 1_000_000;
             due_ms(&ItemView::parse(image)?, &expiry.attribute)
                 .filter(|at_ms| at_ms.saturating_add(DUE_SINCE_MS_MAX) >= now_ms)
         } else {

@@ -6,8 +6,8 @@
 
 use crate::error::{ReadError, WriteError};
 use crate::mistakes;
-use crate::partition::Partition;
 use crate::partition::batch::Checked;
+use crate::partition::component;
 use crate::partition::write::{Proposal, stamped};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::aside::{Aside, Margin};
@@ -68,7 +68,8 @@ impl Cursors {
 
     fn note(&self, feed: u64, cursor: Cursor) {
         if let Some(known) = self.known.borrow_mut().as_mut() {
-            known.insert(feed, cursor);
+            let before = known.insert(feed, cursor).unwrap_or_default();
+            assert!(before.at <= cursor.at, "cursors are updated in log order");
         }
     }
 }
@@ -90,55 +91,60 @@ fn header_of(image: &[u8]) -> StoredHeader {
     StoredHeader::read(image).expect("it was made here")
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+component! {
+    /// Applies a table's changes to a partition of a global index.
+    pub struct IndexWriter { cursors: Cursors }
+}
+
+impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
     /// Takes a batch, if it has everything up to where that begins; yields up to where it has the feed then, durably.
     ///
     /// # Errors
     /// See [`WriteError`].
-    pub async fn take_changes(&self, batch: &Batch<'_>) -> Result<Slot, WriteError> {
-        self.count_request();
-        let rows = self.check_all(batch.rows.iter().copied())?;
-        self.lead().await?;
-        self.spare_room().await?;
+    pub async fn take_changes(self, batch: &Batch<'_>) -> Result<Slot, WriteError> {
+        self.partition.count_request();
+        let rows = self.partition.check_all(batch.rows.iter().copied())?;
+        self.partition.lead().await?;
+        self.partition.retention().spare_room().await?;
         // A partition that does not know what it is for would lose its cursors in a split.
-        let is_index = self.work.newest().is_some_and(|task| task.table.duties.role == Role::Index);
+        let is_index = self.partition.work.newest().is_some_and(|task| task.table.duties.role == Role::Index);
         if !is_index {
             return Err(Refused::Busy.into());
         }
         self.know_cursors().await?;
         // Nothing is awaited from here to the proposal.
-        let known = self.reign().zip(self.cursors.of(batch.feed));
-        let Some((reign, cursor)) = known else { return Err(self.redirect().into()) };
+        let known = self.partition.reign().zip(self.cursors.of(batch.feed));
+        let Some((reign, cursor)) = known else { return Err(self.partition.redirect().into()) };
         let is_next = cursor.upto == batch.after && batch.upto > batch.after;
         if !is_next && !self.errs(mistakes::CURSOR_IGNORED) {
             if !self.errs(mistakes::CURSOR_BEFORE_CHOSEN) {
-                self.settled(Some(cursor.at), reign).await?;
+                self.partition.settled(Some(cursor.at), reign).await?;
             }
             return Ok(cursor.upto);
         }
         let proposal = self.propose_batch(rows, batch, reign)?;
         self.cursors.note(batch.feed, Cursor { upto: batch.upto, at: proposal.slot });
         if !self.errs(mistakes::CURSOR_BEFORE_CHOSEN) {
-            self.chosen(proposal).await?;
+            self.partition.life.chosen(proposal).await?;
         }
         Ok(batch.upto)
     }
 
     /// Proposes the rows of a batch, and in the same entry the cursor behind it.
     fn propose_batch(
-        &self,
+        self,
         rows: Vec<Checked<'_>>,
         batch: &Batch<'_>,
         reign: u64,
     ) -> Result<Proposal, WriteError> {
-        let (key, image) = row(&self.margin, batch.feed, batch.upto);
+        let (key, image) = row(&self.partition.margin, batch.feed, batch.upto);
         let cursor = (key, Some((&image[..], header_of(&image))));
         if self.errs(mistakes::CURSOR_APART) {
-            self.propose_all(&rows, reign)?;
-            return self.propose_all(&[cursor], reign);
+            self.partition.propose_all(&rows, reign)?;
+            return self.partition.propose_all(&[cursor], reign);
         }
         let all: Vec<Checked<'_>> = rows.into_iter().chain([cursor]).collect();
-        self.propose_all(&all, reign)
+        self.partition.propose_all(&all, reign)
     }
 
     /// Reads the cursors, unless that was done in this reign. It waits until everything is applied that this leader has
@@ -146,37 +152,35 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ///
     /// # Errors
     /// See [`WriteError`].
-    pub(crate) async fn know_cursors(&self) -> Result<(), WriteError> {
+    pub(super) async fn know_cursors(self) -> Result<(), WriteError> {
         if self.cursors.are_known() {
             return Ok(());
         }
-        let reading: Rc<[u8]> = Rc::from(self.margin.key(Aside::Cursor, &[]));
-        let _one_at_a_time = self.latches.hold(&reading).await;
+        let reading: Rc<[u8]> = Rc::from(self.partition.margin.key(Aside::Cursor, &[]));
+        let _one_at_a_time = self.partition.latches.hold(&reading).await;
         if self.cursors.are_known() {
             return Ok(());
         }
-        let Some(reign) = self.reign() else { return Err(self.redirect().into()) };
-        let end = self.group.borrow().replica.end().slot;
+        let reign = self.partition.leader_term()?;
+        let end = self.partition.group.borrow().replica.end().slot;
         if !self.errs(mistakes::CURSORS_READ_EARLY) {
-            self.chosen(Proposal { slot: end, reign }).await?;
+            self.partition.life.chosen(Proposal { slot: end, reign }).await?;
         }
         let known = self.read_cursors().await.map_err(WriteError::from_read)?;
-        if self.reign() != Some(reign) {
-            return Err(self.redirect().into());
-        }
+        self.partition.check_term(reign)?;
         self.cursors.known.replace(Some(known));
         Ok(())
     }
 
-    async fn read_cursors(&self) -> Result<BTreeMap<u64, Cursor>, ReadError> {
-        let (mut lower, upper) = self.margin.rows(Aside::Cursor);
+    async fn read_cursors(self) -> Result<BTreeMap<u64, Cursor>, ReadError> {
+        let (mut lower, upper) = self.partition.margin.rows(Aside::Cursor);
         let mut known = BTreeMap::new();
         loop {
             let (items_max, bytes_max) = (READ_AT_ONCE, usize::MAX);
             let rows = RangeQuery { lower, upper: Some(upper.clone()), reverse: false, items_max, bytes_max };
-            let page = self.engine.range(self.row.id, rows).await.map_err(|error| self.cannot_read(error))?;
+            let page = self.partition.read_rows(rows).await?;
             for (key, image) in &page.items {
-                let (feed, upto) = parse(&self.margin, key, image)?;
+                let (feed, upto) = parse(&self.partition.margin, key, image)?;
                 known.insert(feed, Cursor { upto, at: Slot(0) });
             }
             match page.items.last().filter(|_| page.more) {
@@ -187,7 +191,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The cursors as last proposed, as rows of another margin.
-    pub(crate) fn cursor_rows(&self, margin: &Margin, slot: Slot, timestamp: Timestamp) -> Vec<Operation> {
+    pub(super) fn cursor_rows(self, margin: &Margin, slot: Slot, timestamp: Timestamp) -> Vec<Operation> {
         if self.errs(mistakes::CURSORS_LOST_IN_SPLIT) {
             return Vec::new();
         }

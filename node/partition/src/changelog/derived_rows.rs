@@ -1,12 +1,13 @@
 //! What follows from a change of an item, in the same entry: rows of local indexes, a change for global indexes and the
 //! stream, and when the item is due.
 
+use super::ChangeLog;
 use super::features::Task;
 use crate::error::WriteError;
 use crate::mistakes;
 use crate::partition::entry_size::{check_item_key, check_row_bytes};
 use crate::partition::write::stamped;
-use crate::partition::{Change as Wish, Image, Partition};
+use crate::partition::{Change as Wish, Image};
 use crate::ttl::{DUE_SINCE_MS_MAX, due_key, due_ms};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::aside::{Aside, Margin, is_item};
@@ -222,13 +223,13 @@ impl Consequences {
     }
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// What follows if an item takes the place of another one.
     ///
     /// # Errors
     /// The item cannot stand in an index of the table, and somebody has asked for it. Otherwise it is left out there.
     pub(crate) fn consequences(
-        &self,
+        self,
         task: &Task,
         key: &[u8],
         old: Option<&Image>,
@@ -240,7 +241,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The same. An item that was checked before, maybe by other duties, is left out of indexes where it cannot stand.
     pub(crate) fn follow(
-        &self,
+        self,
         task: &Task,
         key: &[u8],
         old: Option<&Image>,
@@ -274,8 +275,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         found.changes.extend(change);
         if let Some(expiry) = &duties.expiry {
             let due = |item: Item<'_>| due_ms(&item.view, &expiry.attribute);
-            let now_ms = self.hub.runtime.wall_ns() / 1_000_000;
-            found.add_due(&self.margin, key, old.and_then(due), new.and_then(due), now_ms);
+            let now_ms = self.hub().runtime.wall_ns() / 1_000_000;
+            found.add_due(&self.partition.margin, key, old.and_then(due), new.and_then(due), now_ms);
         }
         Ok(found)
     }
@@ -285,7 +286,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ///
     /// # Errors
     /// [`WriteError::IndexKey`].
-    pub(crate) fn check_types(&self, change: Wish<'_>, old: Option<&Image>) -> Result<(), WriteError> {
+    pub(crate) fn check_types(self, change: Wish<'_>, old: Option<&Image>) -> Result<(), WriteError> {
         let task = self.work.newest().filter(|task| task.has_indexes());
         let (Some(task), Wish::Put(item)) = (task, change) else { return Ok(()) };
         // Whatever else is wrong comes behind the condition.
@@ -301,7 +302,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ///
     /// # Errors
     /// Nobody may write the key now.
-    pub(crate) async fn is_full_for(&self, key: &[u8]) -> Result<bool, WriteError> {
+    pub(crate) async fn is_full_for(self, key: &[u8]) -> Result<bool, WriteError> {
         match self.may_write(key).await {
             Err(WriteError::CollectionFull) => Ok(true),
             allowed => allowed.map(|()| false),
@@ -314,7 +315,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// # Errors
     /// [`WriteError::NotForClients`], [`WriteError::Behind`], [`WriteError::CollectionFull`]; a smaller item may still be
     /// written after the last one.
-    pub(crate) async fn may_write(&self, key: &[u8]) -> Result<(), WriteError> {
+    async fn may_write(self, key: &[u8]) -> Result<(), WriteError> {
         let Some(task) = self.work.newest() else { return Ok(()) };
         if task.is_of_index() {
             return Err(WriteError::NotForClients);
@@ -324,15 +325,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Err(ItemError::Malformed("the key is reserved for a system row".to_owned()).into());
         }
         let duties = &task.table.duties;
-        if let Some(behind) = self.work.behind(|| self.hub.runtime.now_ns()) {
+        if let Some(behind) = self.work.behind(|| self.hub().runtime.now_ns()) {
             let index = duties.global.iter().find(|index| index.table == behind);
             return Err(WriteError::Behind(index.map_or_else(String::new, |index| index.name.clone())));
         }
-        let is_large = || self.engine.counts(self.row.id).bytes >= COLLECTION_BYTES_MAX;
+        let is_large = || self.engine().counts(self.id()).bytes >= COLLECTION_BYTES_MAX;
         // In memory of its own, because few partitions are that large.
         if !duties.local.is_empty()
             && is_large()
-            && Box::pin(self.weigh(key)).await.map_err(WriteError::from_read)? >= COLLECTION_BYTES_MAX
+            && Box::pin(self.partition.weigh(key)).await.map_err(WriteError::from_read)?
+                >= COLLECTION_BYTES_MAX
         {
             return Err(WriteError::CollectionFull);
         }

@@ -6,10 +6,10 @@ use super::lag::Lag;
 use crate::format::features::KnownTable;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::duties::{GlobalIndex, Role};
-use evenkeel_model::changes::Head;
+use evenkeel_model::changes::{Head, Turn};
 use evenkeel_model::index::{Projection, projected};
 use evenkeel_model::{KeyAttribute, Slot, TableId};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -19,6 +19,10 @@ pub(crate) struct Work {
     newest: RefCell<Option<Rc<Task>>>,
     /// In memory of its own, because few partitions have one.
     feed: RefCell<Option<Box<Feed>>>,
+    /// Changes before this position are trimmed.
+    pub(super) trimmed: Cell<Turn>,
+    /// Stream records before this position have expired.
+    pub(super) outdated: Cell<Turn>,
 }
 
 /// What a table has its partitions do.
@@ -79,7 +83,7 @@ impl Task {
     }
 
     /// The version of the row that switched on the stream; 0 if none is on.
-    pub(crate) fn stream(&self) -> u64 {
+    pub(super) fn stream(&self) -> u64 {
         let stream = self.table.duties.stream.filter(|stream| stream.is_on);
         stream.map_or(0, |stream| stream.since)
     }
@@ -169,7 +173,7 @@ impl Work {
     }
 
     /// Where the last changes are.
-    pub(crate) fn feed_end(&self) -> Slot {
+    pub(super) fn feed_end(&self) -> Slot {
         self.feed.borrow().as_ref().map_or(Slot(0), |feed| feed.end)
     }
 
@@ -182,7 +186,7 @@ impl Work {
     }
 
     /// An index has everything up to a slot.
-    pub(crate) fn note_sent(&self, index: TableId, upto: Slot, unsent_bytes: u64) {
+    pub(super) fn note_sent(&self, index: TableId, upto: Slot, unsent_bytes: u64) {
         self.with_feed(|feed| feed.lag.reach(index, upto, unsent_bytes));
     }
 

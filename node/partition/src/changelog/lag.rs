@@ -61,6 +61,7 @@ impl Lag {
         if self.indexes.is_empty() {
             return;
         }
+        assert!(slot >= self.end, "changes are proposed in log order");
         (self.bytes, self.end) = (self.bytes + bytes, slot);
         if self.bytes - self.stepped_bytes >= STEP_BYTES && self.steps.len() < STEPS_MAX {
             self.steps.push_back(Step { slot, bytes: self.bytes, at_ns: now_ns });
@@ -78,6 +79,7 @@ impl Lag {
         } else if let Some(step) = self.steps.iter().rev().find(|step| step.slot <= upto) {
             reached.bytes = reached.bytes.max(step.bytes);
         }
+        assert!(reached.bytes <= self.bytes, "an index cannot be ahead of the change log");
         let all_have = self.indexes.iter().map(|reached| reached.upto).min().unwrap_or_default();
         while self.steps.pop_front_if(|step| step.slot <= all_have).is_some() {}
     }

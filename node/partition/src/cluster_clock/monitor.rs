@@ -88,7 +88,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         clock.update(runtime.wall_ns(), runtime.now_ns(), &[]);
         loop {
             if runtime.now_ns() >= poll_ns || !clock.is_steady(runtime) {
-                let samples = all(hub.live_peers(PEERS_MAX).into_iter().map(&sample)).await;
+                let samples = all(hub.peers.live_peers(PEERS_MAX).into_iter().map(&sample)).await;
                 let samples: Vec<Sample> = samples.into_iter().flatten().collect();
                 // A node that is cut off keeps the median that it had.
                 if !samples.is_empty() || clock.is_unverified() {

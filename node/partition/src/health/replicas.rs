@@ -41,11 +41,6 @@ pub struct FollowerProgress {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// The problems of this replica's shard.
-    pub fn health(&self) -> &Rc<Health> {
-        &self.hub.health
-    }
-
     fn sample(&self, failing_cores: &BTreeSet<usize>) -> ReplicaHealth {
         let is_leased = self.serves();
         let (group, now) = (self.group.borrow(), self.hub.now());
@@ -56,13 +51,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             let is_streaming = replica.lags(id, durable, now, &facts).is_some();
             // Failing cores include slow ones, which still send heartbeats.
             let is_reachable =
-                !failing_cores.contains(&core) || self.hub.supports.borrow().received(core).live(now);
+                !failing_cores.contains(&core) || self.hub.peers.supports().received(core).live(now);
             Some(FollowerProgress { place: group.places.place(id)?, durable, is_streaming, is_reachable })
         };
-        let prepared = self.open_transactions().into_iter().map(|(_, age_ns)| Duration::from_nanos(age_ns));
+        let prepared = self
+            .transactions()
+            .open_transactions()
+            .into_iter()
+            .map(|(_, age_ns)| Duration::from_nanos(age_ns));
         ReplicaHealth {
             is_replicated: !replica.is_sole(),
-            is_receiving: self.fetching.borrow().is_some(),
+            is_receiving: self.receiver().is_receiving(),
             is_damaged: self.is_damaged(),
             chosen: replica.chosen().slot,
             followers: is_leased.then(|| replica.durable_logs().into_iter().filter_map(follower).collect()),
@@ -94,7 +93,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         timeout: Duration,
     ) -> Vec<(PartitionId, Option<ReplicaHealth>)> {
         let hub = &self.core.hub;
-        let failing = hub.pulses.borrow().failing(timeout.as_nanos() as u64, hub.now());
+        let failing = hub.peers.pulses.borrow().failing(timeout.as_nanos() as u64, hub.now());
         {
             let roster = hub.roster.borrow();
             ids.extend(hub.announcing.borrow().iter().chain(&roster.damaged));

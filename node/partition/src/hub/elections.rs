@@ -65,6 +65,7 @@ impl Elections {
             && let Some(Seeker { id, .. }) = self.waiting.pop_first()
         {
             self.under_way.insert(id, now.after(PATIENCE_NS));
+            assert!(self.under_way.len() <= ELECTIONS_AT_ONCE, "concurrent elections are bounded");
             begun.push(id);
         }
         begun

@@ -71,7 +71,8 @@ impl Roster {
     /// A group that stood so is gone.
     pub fn leave(&mut self, id: PartitionId, is_copy: bool, stand: Stand) {
         self.change(id, stand, Stand::default());
-        self.here.remove(&id);
+        let was_here = self.here.remove(&id);
+        assert!(was_here, "only a registered replica leaves");
         self.halted.remove(&id);
         self.copies -= usize::from(is_copy);
     }
@@ -85,10 +86,9 @@ impl Roster {
             (&mut self.restless, before.is_restless, now.is_restless),
             (&mut self.damaged, before.is_damaged, now.is_damaged),
         ] {
-            match (was_listed, is_listed) {
-                (false, true) => drop(list.insert(id)),
-                (true, false) => drop(list.remove(&id)),
-                _ => {}
+            if was_listed != is_listed {
+                let has_changed = if is_listed { list.insert(id) } else { list.remove(&id) };
+                assert!(has_changed, "the roster matches the last status of partition {id}");
             }
         }
         if before.led != now.led {

@@ -29,9 +29,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Ok(());
         }
         self.lead().await?;
-        self.spare_room().await?;
+        self.retention().spare_room().await?;
         let proposal = self.propose_all(&checked, reign)?;
-        self.chosen(proposal).await
+        self.life.chosen(proposal).await
     }
 
     /// Checks items that are to be written together, or nothing in the place of those that go.
@@ -50,9 +50,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Proposes rows in one entry. Nothing is awaited here.
     pub(crate) fn propose_all(&self, changes: &[Checked<'_>], reign: u64) -> Result<Proposal, WriteError> {
         self.check_open()?;
-        if self.reign() != Some(reign) {
-            return Err(self.redirect().into());
-        }
+        self.check_term(reign)?;
         let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
             let operation = |(key, item): &Checked<'_>| match *item {
                 Some((item, header)) => {

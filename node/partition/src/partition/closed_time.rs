@@ -27,14 +27,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub async fn close_time(&self, time: Timestamp) -> Result<Position, WriteError> {
         self.lead().await?;
         self.check_open()?;
-        let is_over = self.group.borrow().sessions.last_timestamp() > time;
+        let is_over = self.group.borrow().meta.sessions.last_timestamp() > time;
         if !is_over && !self.errs(mistakes::SECOND_LEFT_OPEN) {
             self.observe(time);
             // Consensus may make an entry that says nothing anew, without its time.
             let proposal = self.write_settings(self.newest_settings())?;
-            self.chosen(proposal).await?;
+            self.life.chosen(proposal).await?;
         }
-        let reign = self.reign.number();
+        let reign = self.life.term();
         while self.oldest_prepared().await?.is_some_and(|prepared| prepared <= time)
             && !self.errs(mistakes::CLOSED_WHILE_PREPARED)
         {
@@ -74,9 +74,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// When the oldest transaction was prepared whose outcome is not proposed yet.
     async fn oldest_prepared(&self) -> Result<Option<Timestamp>, WriteError> {
-        self.know_locks().await.map_err(WriteError::from_read)?;
+        self.transactions().know_locks().await.map_err(WriteError::from_read)?;
         let mut times = Vec::new();
-        for (transaction, _) in self.open_transactions() {
+        for (transaction, _) in self.transactions().open_transactions() {
             // A commit in several entries may delete the first rows meanwhile.
             for (ordinal, _) in self.locks.items_of(transaction) {
                 let key = Image::from(row_key(&self.margin, transaction, ordinal));
@@ -99,7 +99,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             });
         }
         let slot = self.group.borrow().replica.end().slot;
-        self.chosen(Proposal { slot, reign }).await?;
+        self.life.chosen(Proposal { slot, reign }).await?;
         let id = self.row.id;
         // If it was split meanwhile, its halves answer for it.
         let is_here = self.engine.generation(id) == Some(self.row.generation);

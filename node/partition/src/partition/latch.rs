@@ -38,7 +38,8 @@ impl Latches {
     /// Waits until nobody holds the key, then holds it.
     pub async fn hold(&self, key: &Rc<[u8]>) -> Latch<'_> {
         self.wait_free(key).await;
-        self.held.borrow_mut().insert(key.clone(), Vec::new());
+        let holder = self.held.borrow_mut().insert(key.clone(), Vec::new());
+        assert!(holder.is_none(), "a latch has one holder");
         Latch { latches: self, key: key.clone() }
     }
 
@@ -58,6 +59,7 @@ impl Latches {
 impl Drop for Latch<'_> {
     fn drop(&mut self) {
         let waiting = self.latches.held.borrow_mut().remove(&self.key);
+        assert!(waiting.is_some(), "a latch is released once");
         waiting.into_iter().flatten().for_each(Waker::wake);
     }
 }

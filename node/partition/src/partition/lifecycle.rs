@@ -1,12 +1,24 @@
-//! Whether a member still takes part in its group, and why not.
+//! The runtime state of a replica: whether it leads, how far it has applied, why it has stopped, and who waits for that.
 
+mod reign;
+mod waiters;
+
+use super::Proposal;
 use crate::error::WriteError;
+use evenkeel_model::Slot;
 use evenkeel_paxos::Time;
+use reign::Reign;
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
+use waiters::Waiters;
 
 /// The life of a member, from when it is opened to its end.
 #[derive(Default)]
 pub(crate) struct Life {
+    reign: Reign,
+    applied: Cell<Slot>,
+    waiters: Waiters,
     is_closed: Cell<bool>,
     is_halted: Cell<bool>,
     halted_by: RefCell<Option<WriteError>>,
@@ -20,9 +32,89 @@ pub(crate) struct Life {
 }
 
 impl Life {
+    pub fn new(applied: Slot) -> Life {
+        Life { applied: Cell::new(applied), ..Life::default() }
+    }
+
+    #[inline]
+    pub fn applied(&self) -> Slot {
+        self.applied.get()
+    }
+
+    #[inline]
+    pub fn set_applied(&self, slot: Slot) {
+        let before = self.applied.replace(slot);
+        assert!(before <= slot, "the applied slot went back from {before} to {slot}");
+        self.waiters.applied(slot);
+    }
+
+    #[inline]
+    pub fn leads(&self) -> bool {
+        self.reign.leads()
+    }
+
+    /// The local leader term: how often this replica has lost leadership.
+    #[inline]
+    pub fn term(&self) -> u64 {
+        self.reign.number()
+    }
+
+    pub fn set_leading(&self, leads: bool) {
+        self.reign.change(leads && !self.is_split(), self.applied());
+        self.waiters.wake_all();
+    }
+
+    /// Waits until a proposal is chosen. No member can ever know that one will not be.
+    pub(crate) async fn chosen(&self, Proposal { slot, reign }: Proposal) -> Result<(), WriteError> {
+        poll_fn(|context| {
+            let now = self.reign.number();
+            let lost_at = self.reign.end_of(reign);
+            if now == reign && self.applied() >= slot || lost_at.is_some_and(|ended| ended >= slot) {
+                return Poll::Ready(Ok(()));
+            }
+            if now != reign {
+                return Poll::Ready(Err(WriteError::Unknown));
+            }
+            if let Some(error) = self.halted_by() {
+                let known = matches!(error, WriteError::Log(_));
+                return Poll::Ready(Err(if known { error } else { WriteError::Unknown }));
+            }
+            self.waiters.await_slot(slot, context.waker());
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Waits for a condition that changes only with the applied slot, the leader or the lifecycle.
+    pub async fn until(&self, holds: impl Fn() -> bool) {
+        poll_fn(|context| {
+            if holds() {
+                return Poll::Ready(());
+            }
+            self.await_change(context.waker());
+            Poll::Pending
+        })
+        .await;
+    }
+
+    pub fn await_change(&self, waker: &Waker) {
+        self.waiters.await_change(waker);
+    }
+
+    /// Wakes a task after the next consensus step.
+    pub fn await_leader(&self, waker: &Waker) {
+        self.waiters.await_leader(waker);
+    }
+
+    #[inline]
+    pub fn wake_readers(&self) {
+        self.waiters.wake_readers();
+    }
+
     /// The partition is about to be dropped, or the shard to stop.
     pub(crate) fn close(&self) {
         self.is_closed.set(true);
+        self.waiters.wake_all();
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -38,6 +130,7 @@ impl Life {
     pub(crate) fn halt_with(&self, error: WriteError) {
         self.halt();
         self.halted_by.borrow_mut().get_or_insert(error);
+        self.waiters.wake_all();
     }
 
     pub(crate) fn is_halted(&self) -> bool {
@@ -45,7 +138,7 @@ impl Life {
     }
 
     /// Why nothing more is written, if that is known.
-    pub(crate) fn halted_by(&self) -> Option<WriteError> {
+    pub(super) fn halted_by(&self) -> Option<WriteError> {
         self.halted_by.borrow().clone()
     }
 
@@ -73,7 +166,7 @@ impl Life {
         self.is_blocked.set(true);
     }
 
-    pub(crate) fn is_blocked(&self) -> bool {
+    pub(super) fn is_blocked(&self) -> bool {
         self.is_blocked.get()
     }
 
@@ -97,7 +190,9 @@ impl Life {
 
     /// The halves are here.
     pub(crate) fn part(&self) {
+        assert!(self.is_split(), "children start only after the parent has stopped");
         self.is_parted.set(true);
+        self.waiters.wake_all();
     }
 
     pub(crate) fn is_parted(&self) -> bool {
@@ -109,7 +204,7 @@ impl Life {
         self.lacks_room.set(lacks_room);
     }
 
-    pub(crate) fn lacks_room(&self) -> bool {
+    pub(super) fn lacks_room(&self) -> bool {
         self.lacks_room.get()
     }
 

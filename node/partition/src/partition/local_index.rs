@@ -41,7 +41,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     async fn whole_items(&self, id: u8, asked: RangeRequest<'_>) -> Result<Page, ReadError> {
-        let table = self.group.borrow().kept.table.clone().ok_or(ReadError::NotCaughtUp)?;
+        let table = self.group.borrow().meta.kept.table.clone().ok_or(ReadError::NotCaughtUp)?;
         let index = table.row.duties.local.iter().find(|index| index.id == id);
         let index = index.ok_or(ReadError::NotCaughtUp)?;
         // The filter is for the items.
@@ -87,6 +87,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let collection = collection_of(key).and_then(|lower| Some((lower, successor(lower)?)));
         let Some((lower, upper)) = collection else { return Ok(0) };
         let weighed = self.engine.weigh(self.row.id, lower, &upper).await;
-        weighed.map_err(|error| self.cannot_read(error))
+        weighed.map_err(|error| self.repair().cannot_read(error))
     }
 }

@@ -8,9 +8,9 @@ use crate::error::WriteError;
 use crate::format::features::Standing;
 use crate::format::note::Note;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::ItemError;
 use evenkeel_model::aside::Aside;
 use evenkeel_model::changes::{Cause, Head};
-use evenkeel_model::{ItemError, Timestamp};
 use evenkeel_storage::{Entry, Operation, Operations};
 use std::rc::Rc;
 
@@ -50,16 +50,21 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         reign: u64,
     ) -> Result<Proposal, WriteError> {
         self.check_open()?;
-        if self.reign() != Some(reign) {
-            return Err(self.redirect().into());
-        }
+        self.check_term(reign)?;
         let Beside { put, delete, changes, standing } = beside;
         let headers = writes.iter().map(|write| write.item.as_deref().map(checked).transpose());
         let headers = headers.collect::<Result<Vec<_>, ItemError>>()?;
         let mut more = Consequences::default();
         if let Some(task) = self.work.newest() {
             for Write { key, before, item, cause } in writes {
-                more.join(self.follow(&task, key, before.as_ref(), item.as_deref(), *cause, true)?);
+                more.join(self.changelog().follow(
+                    &task,
+                    key,
+                    before.as_ref(),
+                    item.as_deref(),
+                    *cause,
+                    true,
+                )?);
             }
         }
         more.add_changes(changes);
@@ -67,9 +72,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let head_key = self.margin.key(Aside::Head, &[]);
         let head = put.iter().find(|(key, _)| *key == head_key);
         let head = head.map(|(_, image)| Head::decode(image).expect("it was made here"));
-        let mut made = Timestamp::default();
         let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
-            made = timestamp;
             let item = |(Write { key, item, .. }, header): (&Write, _)| match item.as_deref().zip(header) {
                 Some((item, header)) => {
                     Operation::Put { key: key.clone(), image: stamped(item, header, slot, timestamp) }
@@ -91,7 +94,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             self.work.set_head(head);
         }
         if writes.iter().any(|write| write.item.is_none()) {
-            self.locks.note_delete(slot, made);
+            self.locks.note_delete(slot);
         }
         Ok(Proposal { slot, reign })
     }

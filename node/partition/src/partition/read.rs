@@ -35,6 +35,14 @@ pub struct RangeRequest<'a> {
     pub filter: Option<ConditionView<'a>>,
 }
 
+impl RangeRequest<'_> {
+    /// All keys in ascending order, without limits or a filter.
+    pub fn all() -> Self {
+        let (items_max, bytes_max) = (usize::MAX, usize::MAX);
+        RangeRequest { lower: &[], upper: None, reverse: false, items_max, bytes_max, filter: None }
+    }
+}
+
 /// Consecutive items of a range.
 #[derive(Clone, Debug)]
 pub struct Page {
@@ -78,9 +86,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return None;
         }
         let group = self.group.borrow();
-        let now = if group.replica.is_sole() { Time(0) } else { self.hub.now_for_lease() };
+        let now = if group.replica.is_sole() { Time(0) } else { self.hub.peers.now_for_lease() };
         let facts = self.surroundings(&group.places);
-        group.replica.may_read(now, &facts).then(|| self.reign.number())
+        group.replica.may_read(now, &facts).then(|| self.life.term())
     }
 
     /// If this member leads, waits briefly until it is sure that it does.
@@ -94,7 +102,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             if reign.is_some() || !may_be {
                 return Poll::Ready(reign);
             }
-            self.waiters.await_leader(context.waker());
+            self.life.await_leader(context.waker());
             Poll::Pending
         });
         let reign = self.hub.runtime.within(LEASE_PATIENCE, sure).await.flatten();
@@ -152,7 +160,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !self.row.owns(key) {
             return Err(ReadError::NotOwned(self.row.id));
         }
-        self.engine.get(self.row.id, key).await.map_err(|error| self.cannot_read(error))
+        self.engine.get(self.row.id, key).await.map_err(|error| self.repair().cannot_read(error))
     }
 
     /// A page of a range, strongly consistent. The range may reach beyond the partition's own. Other partitions answer
@@ -188,14 +196,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Waits until more than `after` is applied, or the partition closes.
     pub async fn until_changed(&self, after: Slot) {
-        poll_fn(|context| {
-            if self.is_closed() || self.applied() > after {
-                return Poll::Ready(());
-            }
-            self.waiters.await_change(context.waker());
-            Poll::Pending
-        })
-        .await;
+        self.life.until(|| self.is_closed() || self.applied() > after).await;
     }
 
     /// How much the partition holds.

@@ -58,7 +58,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 }
                 let query = stretch.query(&request, &page, left_out);
                 let read = self.engine.range(self.row.id, query).await;
-                let storage::Page { mut items, more } = read.map_err(|error| self.cannot_read(error))?;
+                let storage::Page { mut items, more } =
+                    read.map_err(|error| self.repair().cannot_read(error))?;
                 let end = items.last().map(|(key, _)| key.clone());
                 let others = leave_out(&mut items, index);
                 let is_cut = left_out.rows > 0 && page.cut(&mut items, &request);
@@ -86,7 +87,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             (Some(asked), Some(own)) => Some(asked.min(own).to_vec()),
             (asked, own) => asked.or(own).map(<[u8]>::to_vec),
         };
-        if !self.work.is_any() && self.group.borrow().kept.is_none() {
+        if !self.work.is_any() && self.group.borrow().meta.kept.is_none() {
             return [Some(Stretch { lower, upper }), None];
         }
         let (begin, end) = (self.margin.begin(), self.margin.end());
@@ -94,6 +95,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let before = Stretch { lower: lower.clone(), upper: Some(before) };
         let behind = Stretch { lower: lower.max(end.to_vec()), upper };
         if request.reverse { [Some(behind), Some(before)] } else { [Some(before), Some(behind)] }
+    }
+
+    /// Applied rows of any kind, system rows included.
+    pub(crate) async fn read_rows(&self, query: storage::RangeQuery) -> Result<storage::Page, ReadError> {
+        self.engine.range(self.row.id, query).await.map_err(|error| self.repair().cannot_read(error))
     }
 }
 

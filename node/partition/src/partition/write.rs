@@ -163,13 +163,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.count_request();
         self.check_key(key)?;
         self.lead().await?;
-        self.spare_room().await?;
+        self.retention().spare_room().await?;
         let key: Rc<[u8]> = Rc::from(key);
         // In memory of their own, because few tables need them.
         if self.locks.are_any() {
-            Box::pin(self.locks.wait_free(self, &key)).await?;
+            Box::pin(self.transactions().until_unlocked(&key)).await?;
         }
-        let is_full = self.work.is_any() && self.is_full_for(&key).await?;
+        let is_full = self.work.is_any() && self.changelog().is_full_for(&key).await?;
         // Depends on the request and its table, never on what is in memory: equal requests do equal work.
         let reads = terms.return_old != Wanted::Nothing
             || terms.condition.is_some()
@@ -180,7 +180,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             if self.errs(mistakes::LATCH_NOT_HELD) {
                 latch = None;
             }
-            let reign = terms.reign.unwrap_or(self.reign.number());
+            let reign = terms.reign.unwrap_or(self.life.term());
             let before = match self.start(&key, terms, reads).await? {
                 Start::Known(outcome) => return Ok(outcome),
                 Start::Before(newest) => newest,
@@ -199,12 +199,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             (old, new, proposal)
         } else {
             self.latches.wait_free(&key).await;
-            let reign = terms.reign.unwrap_or(self.reign.number());
+            let reign = terms.reign.unwrap_or(self.life.term());
             let (new, proposal) = self.propose_change(&key, change, Before::Unread, terms, reign)?;
             (None, new, proposal)
         };
         if !self.errs(mistakes::ANSWERED_BEFORE_CHOSEN) {
-            self.chosen(proposal).await?;
+            self.life.chosen(proposal).await?;
         }
         let sizes = Sizes { old: reads.then(|| size(&old)), new: Some(size(&new)) };
         let (old, new) = (told(old, terms.return_old), told(new, terms.return_new));
@@ -222,7 +222,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !self.errs(mistakes::UNCHOSEN_REVEALED) {
             self.settled(newest.pending, reign).await?;
         }
-        self.check_types(change, newest.image.as_ref())?;
+        self.changelog().check_types(change, newest.image.as_ref())?;
         let sizes = Sizes { old: Some(size(&newest.image)), new: None };
         let old = newest.image.filter(|_| terms.return_old_on_failure);
         Ok(Outcome::ConditionFailed { old, sizes })
@@ -248,7 +248,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 drop(group);
                 return Poll::Ready(Err(self.redirect().into()));
             }
-            self.waiters.await_change(context.waker());
+            self.life.await_change(context.waker());
             Poll::Pending
         })
         .await
@@ -262,7 +262,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         };
         let twice = self.errs(mistakes::DUPLICATE_APPLIED_TWICE);
         if let Some(slot) = pending_slot(&self.group, token).filter(|_| !twice) {
-            self.chosen(Proposal { slot, reign: self.reign.number() }).await?;
+            self.life.chosen(Proposal { slot, reign: self.life.term() }).await?;
         }
         let known = if twice { Known::Fresh } else { self.known(token, terms.is_repeated) };
         match known {
@@ -282,7 +282,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     fn known(&self, token: RequestToken, is_repeated: bool) -> Known {
-        match self.group.borrow().sessions.known(token, is_repeated) {
+        match self.group.borrow().meta.sessions.known(token, is_repeated) {
             Known::Forgotten if self.errs(mistakes::FORGOTTEN_APPLIED_AGAIN) => Known::Fresh,
             known => known,
         }
@@ -293,7 +293,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             let image = self.engine.get(self.row.id, key).await?;
             return Ok(Newest { image, pending: None });
         }
-        self.engine.newest(self.row.id, key).await.map_err(|error| self.cannot_read(error))
+        self.engine.newest(self.row.id, key).await.map_err(|error| self.repair().cannot_read(error))
     }
 
     /// Waits until the entry proposed for a slot in this reign is applied, and until this member is sure that it leads.
@@ -301,31 +301,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// already.
     pub(crate) async fn settled(&self, pending: Option<Slot>, reign: u64) -> Result<(), WriteError> {
         if let Some(slot) = pending {
-            self.chosen(Proposal { slot, reign }).await?;
+            self.life.chosen(Proposal { slot, reign }).await?;
         }
         self.readable().await.map_err(WriteError::from_read)?;
-        if self.reign.number() == reign { Ok(()) } else { Err(self.redirect().into()) }
-    }
-
-    /// Waits until a proposal is chosen. No member can ever know that one will not be.
-    pub(crate) async fn chosen(&self, Proposal { slot, reign }: Proposal) -> Result<(), WriteError> {
-        poll_fn(|context| {
-            let now = self.reign.number();
-            let lost_at = self.reign.end_of(reign);
-            if now == reign && self.applied() >= slot || lost_at.is_some_and(|ended| ended >= slot) {
-                return Poll::Ready(Ok(()));
-            }
-            if now != reign {
-                return Poll::Ready(Err(WriteError::Unknown));
-            }
-            if let Some(error) = self.life.halted_by() {
-                let known = matches!(error, WriteError::Log(_));
-                return Poll::Ready(Err(if known { error } else { WriteError::Unknown }));
-            }
-            self.waiters.await_slot(slot, context.waker());
-            Poll::Pending
-        })
-        .await
+        if self.life.term() == reign { Ok(()) } else { Err(self.redirect().into()) }
     }
 
     /// Makes the new image from the change and proposes it.
@@ -367,7 +346,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         reign: u64,
     ) -> Result<(Option<Image>, Proposal), WriteError> {
         self.check_open()?;
-        if !self.group.borrow().leads() || self.reign.number() != reign {
+        if !self.group.borrow().leads() || self.life.term() != reign {
             return Err(self.redirect().into());
         }
         if self.locks.holds(key) {
@@ -375,9 +354,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         let more = match (self.work.newest(), before) {
             (Some(task), _) if task.is_of_index() => return Err(WriteError::NotForClients),
-            (Some(task), Before::Read(old) | Before::Full(old)) => {
-                self.consequences(&task, key, old, item.map(|(bytes, _)| bytes), Cause::Request)?
-            }
+            (Some(task), Before::Read(old) | Before::Full(old)) => self.changelog().consequences(
+                &task,
+                key,
+                old,
+                item.map(|(bytes, _)| bytes),
+                Cause::Request,
+            )?,
             // The table has got something to do since this write began. Whoever sent it tries again.
             (Some(task), Before::Unread) if task.has_consequences() => {
                 return Err(storage::Refused::Busy.into());
@@ -386,10 +369,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         };
         let change_bytes = more.change_bytes();
         let mut group = self.group.borrow_mut();
-        let (mut image, mut made) = (None, Timestamp::default());
+        let mut image = None;
         let token = note.as_ref().map(|note| note.token);
         let proposed = self.propose_next(&mut group, |slot, timestamp| {
-            made = timestamp;
             image = item.map(|(bytes, header)| stamped(bytes, header, slot, timestamp));
             let operation = match &image {
                 Some(image) => Operation::Put { key: key.clone(), image: image.clone() },
@@ -411,7 +393,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             group.pending_tokens.insert((token.session, token.sequence), slot);
         }
         if image.is_none() {
-            self.locks.note_delete(slot, made);
+            self.locks.note_delete(slot);
         }
         if change_bytes > 0 {
             self.work.note_changes(slot, change_bytes, self.hub.runtime.now_ns());
@@ -428,7 +410,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The answer to a write of items whose entry was not proposed.
-    pub(crate) fn not_written(&self, refused: NotProposed) -> WriteError {
+    pub(super) fn not_written(&self, refused: NotProposed) -> WriteError {
         match refused {
             NotProposed::Group(paxos::Refused::SwapPending | paxos::Refused::Full) => WriteError::Unchosen,
             refused => self.not_proposed(refused),
@@ -467,7 +449,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let entry = make(slot, clock.tick(wall_ns));
         self.engine.admits(self.row.id, [&entry]).map_err(NotProposed::Engine)?;
         let checksum = entry.checksum(self.row.id, self.row.generation, end.checksum);
-        self.propose_entry(group, entry, checksum).map_err(NotProposed::Group)?;
+        self.replication().propose_entry(group, entry, checksum).map_err(NotProposed::Group)?;
         self.clock.set(clock);
         Ok(slot)
     }

@@ -39,7 +39,7 @@ impl Places {
     /// Takes note of where a member lives.
     pub fn learn<R: Runtime>(&mut self, hub: &Hub<R>, member: MemberId, place: Place) {
         if self.place(member).is_none() {
-            let (core, damaged_until) = (hub.core(place), Time::default());
+            let (core, damaged_until) = (hub.peers.core(place), Time::default());
             if let Some((core, id)) = core.zip(self.listed) {
                 hub.roster.borrow_mut().share(core, id);
             }
@@ -48,14 +48,14 @@ impl Places {
     }
 
     /// From now on the roster says where the members of this group are.
-    pub(super) fn enter<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId) {
+    pub(crate) fn enter<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId) {
         let mut roster = hub.roster.borrow_mut();
         self.cores().for_each(|core| roster.share(core, id));
         self.listed = Some(id);
     }
 
     /// It does so no more.
-    pub(super) fn leave<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId) {
+    pub(crate) fn leave<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId) {
         let mut roster = hub.roster.borrow_mut();
         self.cores().for_each(|core| roster.share_no_more(core, id));
         self.listed = None;
@@ -105,7 +105,7 @@ impl Places {
     }
 
     /// Up to where this member has told another one that the log is chosen.
-    pub(super) fn told(&self, member: MemberId) -> Slot {
+    pub(crate) fn told(&self, member: MemberId) -> Slot {
         self.known(member).map(|known| known.told).unwrap_or_default()
     }
 
@@ -137,15 +137,15 @@ impl<R: Runtime> Facts for Surroundings<'_, R> {
     }
 
     fn received(&self, member: MemberId) -> Grant {
-        self.places.core(member).map(|core| self.hub.supports.borrow().received(core)).unwrap_or_default()
+        self.places.core(member).map(|core| self.hub.peers.supports().received(core)).unwrap_or_default()
     }
 
     fn given(&self, member: MemberId) -> Grant {
-        self.places.core(member).map(|core| self.hub.supports.borrow().given(core)).unwrap_or_default()
+        self.places.core(member).map(|core| self.hub.peers.supports().given(core)).unwrap_or_default()
     }
 
     fn is_damaged(&self, member: MemberId) -> bool {
-        self.places.is_damaged(member, self.hub.now()) || self.hub.is_sick(self.places.core(member))
+        self.places.is_damaged(member, self.hub.now()) || self.hub.peers.is_sick(self.places.core(member))
     }
 
     fn seal(&self, previous: Anchor, kind: &EntryKind) -> u128 {

@@ -168,6 +168,10 @@ impl<S> Backlog<S> {
                 self.memory_bytes -= chunk.bytes;
             }
         }
+        assert!(
+            self.memory_bytes <= self.bytes && (self.bytes == 0) == self.chunks.is_empty(),
+            "sizes add up"
+        );
         before - self.bytes
     }
 

@@ -6,14 +6,14 @@
 use super::Group;
 use crate::error::WriteError;
 use crate::mistakes;
-use crate::partition::Partition;
+use crate::partition::{Partition, component};
 use crate::replication::backlog::{Backlog, Phase, Stored};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::{Anchor, Configuration, Facts, MemberId};
-use evenkeel_storage::{Position, ReadBack, Spilled, attributed};
+use evenkeel_storage::{Position, ReadBack, Spilled};
 use std::cell::RefCell;
-use std::rc::{Rc, Weak};
+use std::rc::Weak;
 use std::time::Duration;
 
 /// The delay of a write when a backlog is at its limit.
@@ -34,10 +34,15 @@ type DiskBacklog<D, R> = Backlog<Spilled<D, R>>;
 /// The backlogs of one replica: at most one per receiver, and usually none.
 pub(crate) type Backlogs<D, R> = RefCell<Vec<DiskBacklog<D, R>>>;
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+component! {
+    /// Replays the log to the receivers of snapshots.
+    pub(crate) struct CatchUp { backlogs: Backlogs<D, R> }
+}
+
+impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
     /// Calls `visit` with the backlog of a receiver, if it has one.
     pub(crate) fn with_backlog<T>(
-        &self,
+        self,
         to: MemberId,
         visit: impl FnOnce(&mut DiskBacklog<D, R>) -> T,
     ) -> Option<T> {
@@ -45,26 +50,26 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Keeps all entries from now on for a receiver whose snapshot has just been pinned.
-    pub(crate) fn start_backlog(&self, group: &Group, to: MemberId) {
-        let (mut backlogs, now_ns) = (self.backlogs.borrow_mut(), self.hub.runtime.now_ns());
+    pub(crate) fn start_backlog(self, group: &Group, to: MemberId) {
+        let (mut backlogs, now_ns) = (self.backlogs.borrow_mut(), self.hub().runtime.now_ns());
         backlogs.retain(|backlog| backlog.to != to || !backlog.has_progressed);
         if let Some(backlog) = backlogs.iter_mut().find(|backlog| backlog.to == to) {
             // The request was a retry, and the first answer may still arrive. This backlog serves both snapshots.
             backlog.phase = Phase::Sending;
         } else if !self.errs(mistakes::BACKLOG_NOT_KEPT) {
             let base = (group.replica.chosen(), *group.replica.configuration());
-            backlogs.push(Backlog::new(to, base, self.hub.config.copy_tail_bytes_max, now_ns));
-            let (this, runtime) = (Rc::downgrade(&self.this()), self.hub.runtime.clone());
-            self.hub.runtime.spawn(expire_backlog(this, runtime, to, now_ns));
+            backlogs.push(Backlog::new(to, base, self.hub().config.copy_tail_bytes_max, now_ns));
+            let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
+            self.hub().runtime.spawn(expire_backlog(this, runtime, to, now_ns));
         }
     }
 
     /// Adds the entries up to a chosen slot to all backlogs. Call this before they are applied.
-    pub(super) fn extend_backlogs(&self, upto: Slot) {
+    pub(super) fn extend_backlogs(self, upto: Slot) {
         self.backlogs.borrow_mut().retain_mut(|backlog| {
             while backlog.end() < upto {
                 // There is a gap if this replica has installed a snapshot itself.
-                let next = self.engine.entry(self.row().id, backlog.end().next());
+                let next = self.engine().entry(self.id(), backlog.end().next());
                 let Some((entry, checksum)) = next else { return false };
                 backlog.push(entry, checksum);
             }
@@ -74,15 +79,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Moves chunks to disk, one at a time, while too much of a backlog is in memory.
-    fn spill(&self, backlog: &mut DiskBacklog<D, R>) {
+    fn spill(self, backlog: &mut DiskBacklog<D, R>) {
         let Some(entries) = backlog.next_spill().filter(|_| !backlog.is_spilling) else { return };
         let (entries, id) = (entries.to_vec(), (backlog.to, backlog.created_ns));
         backlog.is_spilling = true;
-        let (this, engine) = (Rc::downgrade(&self.this()), self.engine.clone());
-        self.hub.runtime.spawn(attributed(self.row().id, async move {
+        let (this, engine) = (self.partition.weak(), self.engine().clone());
+        self.partition.spawn(async move {
             let spilled = engine.spill(&entries).await;
             let Some(this) = this.upgrade() else { return };
-            let mut backlogs = this.backlogs.borrow_mut();
+            let mut backlogs = this.catch_up().backlogs.borrow_mut();
             let Some(at) = backlogs.iter().position(|one| (one.to, one.created_ns) == id) else { return };
             let (Ok(spilled), Some((last, _)), false) = (spilled, entries.last(), this.life.is_over()) else {
                 // Memtable flushes need the disk space more urgently.
@@ -91,12 +96,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             };
             backlogs[at].is_spilling = false;
             backlogs[at].set_spilled(last.slot, spilled);
-            this.spill(&mut backlogs[at]);
-        }));
+            this.catch_up().spill(&mut backlogs[at]);
+        });
     }
 
     /// Serves a load from the member's backlog, now or when its window opens. Returns false if no backlog has the entries.
-    pub(super) fn load_from_backlog(&self, group: &mut Group, to: MemberId, after: Slot) -> bool {
+    pub(super) fn load_from_backlog(self, group: &mut Group, to: MemberId, after: Slot) -> bool {
         let mut backlogs = self.backlogs.borrow_mut();
         let Some(backlog) = backlogs.iter_mut().find(|backlog| backlog.to == to) else { return false };
         let Some((start, stored)) = backlog.chunk_after(after) else { return false };
@@ -104,24 +109,24 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             group.replica.replication(to).is_none_or(|peer| backlog.is_window_open(peer.known, after));
         backlog.deferred = (!is_open).then_some(after);
         if is_open && group.reading.start(to) {
-            let this = Rc::downgrade(&self.this());
-            self.hub.runtime.spawn(attributed(self.row().id, async move {
+            let this = self.partition.weak();
+            self.partition.spawn(async move {
                 let read = read_chunk(start, stored, after).await;
                 let Some(this) = this.upgrade() else { return };
                 if read.is_none() {
-                    this.backlogs.borrow_mut().retain(|backlog| backlog.to != to);
+                    this.catch_up().backlogs.borrow_mut().retain(|backlog| backlog.to != to);
                 }
-                this.hand_on(to, after, read);
-            }));
+                this.replication().hand_on(to, after, read);
+            });
         }
         true
     }
 
     /// Releases what receivers have acknowledged, and queues the loads whose window has opened.
-    pub(super) fn advance_backlogs(&self, group: &mut Group) {
+    pub(super) fn advance_backlogs(self, group: &mut Group) {
         for backlog in self.backlogs.borrow_mut().iter_mut() {
             let Some(peer) = group.replica.replication(backlog.to) else { continue };
-            backlog.acknowledge_entries(peer.matched, || self.hub.runtime.now_ns());
+            backlog.acknowledge_entries(peer.matched, || self.hub().runtime.now_ns());
             if backlog.deferred.is_some() && backlog.is_window_open(peer.known, peer.sent) {
                 backlog.deferred = None;
                 group.loads.push_back((backlog.to, peer.sent, group.replica.chosen().slot));
@@ -131,56 +136,54 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The base of the snapshot that a member is receiving, if its log ends before that. A `Begin` with a later base would
     /// start a second transfer if it arrived just after the install.
-    pub(super) fn transfer_base(&self, to: MemberId, after: Slot) -> Option<(Anchor, Configuration)> {
+    pub(super) fn transfer_base(self, to: MemberId, after: Slot) -> Option<(Anchor, Configuration)> {
         let base = self.with_backlog(to, |backlog| backlog.base)?;
         (after < base.0.slot && !self.errs(mistakes::BEGIN_PAST_SNAPSHOT)).then_some(base)
     }
 
     /// Whether a transfer is making progress that another leader could not complete, because it lacks the backlog.
-    pub(crate) fn is_transferring(&self) -> bool {
+    pub(crate) fn is_transferring(self) -> bool {
         let needs_backlog = |backlog: &DiskBacklog<D, R>| {
-            let peer = self.group.borrow().replica.replication(backlog.to);
-            peer.is_some_and(|peer| self.engine.position(self.row().id, peer.known).is_none())
+            let peer = self.partition.group.borrow().replica.replication(backlog.to);
+            peer.is_some_and(|peer| self.engine().position(self.id(), peer.known).is_none())
         };
         self.backlog_pressure(BACKLOG_TIMEOUT_NS).is_some()
             && self.backlogs.borrow().iter().any(needs_backlog)
     }
 
     /// The highest pressure of a backlog whose receiver makes progress, or has been installing for less than `install_ns`.
-    fn backlog_pressure(&self, install_ns: u64) -> Option<f64> {
+    fn backlog_pressure(self, install_ns: u64) -> Option<f64> {
         let is_active = |backlog: &&DiskBacklog<D, R>| {
             let timeout_ns = if backlog.phase == Phase::Installing { install_ns } else { STALLED_NS };
-            let is_stalled = self.hub.runtime.now_ns() >= backlog.progress_ns + timeout_ns;
+            let is_stalled = self.hub().runtime.now_ns() >= backlog.progress_ns + timeout_ns;
             !is_stalled && self.leads_reachable(backlog.to) || self.errs(mistakes::STALLED_RECEIVER_THROTTLES)
         };
         self.backlogs.borrow().iter().filter(is_active).map(Backlog::pressure).reduce(f64::max)
     }
 
-    fn leads_reachable(&self, id: MemberId) -> bool {
-        let group = self.group.borrow();
-        let is_reachable = self.surroundings(&group.places).given(id).live(self.hub.now());
+    fn leads_reachable(self, id: MemberId) -> bool {
+        let group = self.partition.group.borrow();
+        let is_reachable = self.partition.surroundings(&group.places).given(id).live(self.hub().now());
         is_reachable && group.replica.replication(id).is_some()
     }
 
     /// Delays a write while a backlog is near its limit, and returns whether it did. The catalogue is exempt, because all
     /// repairs depend on it.
-    pub(crate) async fn delay_write(&self) -> bool {
+    pub(crate) async fn delay_write(self) -> bool {
         let pressure = self.backlog_pressure(BACKLOG_TIMEOUT_NS).unwrap_or(0.0);
-        if pressure <= 0.0
-            || self.row().id == PartitionId::CATALOGUE
-            || self.errs(mistakes::WRITES_NOT_THROTTLED)
+        if pressure <= 0.0 || self.id() == PartitionId::CATALOGUE || self.errs(mistakes::WRITES_NOT_THROTTLED)
         {
             return false;
         }
-        self.hub.runtime.sleep(WRITE_DELAY_MAX.mul_f64(pressure * pressure)).await;
+        self.hub().runtime.sleep(WRITE_DELAY_MAX.mul_f64(pressure * pressure)).await;
         true
     }
 
-    /// Delays a write as [`Partition::delay_write`] does.
+    /// Delays a write as [`Self::delay_write`] does.
     ///
     /// # Errors
     /// [`WriteError::CatchingUp`] if the backlog is still at its limit afterwards.
-    pub(crate) async fn throttle_write(&self) -> Result<(), WriteError> {
+    pub(super) async fn throttle_write(self) -> Result<(), WriteError> {
         let is_full = self.delay_write().await && self.backlog_pressure(STALLED_NS) >= Some(1.0);
         if is_full { Err(WriteError::CatchingUp) } else { Ok(()) }
     }
@@ -212,20 +215,20 @@ async fn expire_backlog<D: Disk, R: Runtime>(
     loop {
         runtime.sleep(CHECK_INTERVAL).await;
         let Some(this) = partition.upgrade() else { return };
-        let mut backlogs = this.backlogs.borrow_mut();
+        let mut backlogs = this.catch_up().backlogs.borrow_mut();
         let Some(at) = backlogs.iter().position(|one| (one.to, one.created_ns) == (to, created_ns)) else {
             return;
         };
         let backlog = &backlogs[at];
-        let is_sending = backlog.phase == Phase::Sending && this.is_pinned_for(to);
+        let is_sending = backlog.phase == Phase::Sending && this.sender().is_pinned_for(to);
         let keeps_up = this.group.borrow().replica.replication(to).is_some_and(|peer| {
-            let is_in_memory = this.engine.position(this.row().id, peer.known).is_some();
+            let is_in_memory = this.engine.position(this.row.id, peer.known).is_some();
             let is_close = is_in_memory && backlog.phase == Phase::Replaying;
             is_close || peer.known >= previous_end && backlog.deferred.is_none()
         });
         (previous_end, good_checks) =
             (backlog.end(), if keeps_up && !is_sending { good_checks + 1 } else { 0 });
-        let is_installing = backlog.phase == Phase::Installing && this.leads_reachable(to);
+        let is_installing = backlog.phase == Phase::Installing && this.catch_up().leads_reachable(to);
         let timeout_ns = if is_installing { INSTALL_TIMEOUT_NS } else { BACKLOG_TIMEOUT_NS };
         let has_timed_out = runtime.now_ns() >= backlog.progress_ns + timeout_ns;
         if good_checks >= CAUGHT_UP_CHECKS || has_timed_out || this.engine.is_disk_full() {

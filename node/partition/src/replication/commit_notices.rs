@@ -4,9 +4,8 @@
 //! that writes without a pause needs none, and an idle one sends none. Support messages repeat the news later, because
 //! a message may be lost.
 
-use super::Group;
 use super::messages::plain;
-use crate::partition::Partition;
+use super::{Group, Replication};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::{Message, Time};
@@ -51,17 +50,17 @@ pub(super) fn told_by(message: &Message, entry_count: usize) -> Slot {
     }
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Something was chosen: if this member leads, it sees to it that the others are told.
-    pub(super) fn notice_soon(&self, group: &mut Group) {
+    pub(super) fn notice_soon(self, group: &mut Group) {
         if group.notice.is_none() && group.leads() && !group.replica.is_sole() {
             group.notice = Some(group.replica.chosen().slot);
-            self.hub.notice_soon(self.row().id);
+            self.hub().timers.notice_soon(self.hub().now(), self.id());
         }
     }
 
     /// Tells the followers what is chosen, unless they were told meanwhile.
-    pub(crate) fn give_notice(&self) {
+    pub(crate) fn give_notice(self) {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
         let Some(wanted) = group.notice.take() else { return };

@@ -13,7 +13,7 @@ use evenkeel_paxos::Token;
 use evenkeel_storage::{Durable, WalFailed};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -108,8 +108,9 @@ impl<P: Writes> Journal<P> {
             match result {
                 Ok(()) => {
                     // Writes of a partition are done in order, so the last one speaks for all.
-                    let is_listed = partition.untold().replace(Some(token)).is_some();
-                    if !is_listed {
+                    let before = partition.untold().replace(Some(token));
+                    assert!(before <= Some(token), "writes become durable in order");
+                    if before.is_none() {
                         done.push(partition);
                     }
                 }

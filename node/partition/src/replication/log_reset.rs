@@ -12,10 +12,9 @@
 //! A `Begin` without its piece is passed over, and both are sent again. In such a `Begin`, `end` is the checksum of the
 //! base. Leaders of the release before leave it 0 and send no state. Log replicas of that release pass over the piece.
 
-use super::{Group, position, read_state, state_of};
+use super::{Group, Replication, position};
+use crate::format::metadata::Metadata;
 use crate::message::{Body, Piece, SnapshotEnd};
-use crate::partition::Partition;
-use crate::sessions::Sessions;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
 use evenkeel_paxos::{Anchor, Configuration, Input, MemberId, Message};
@@ -29,33 +28,34 @@ impl Group {
     }
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// If this message tells a log replica where to begin, sends it the state as of there. Yields the `end` of the
     /// message.
-    pub(super) fn send_state(&self, group: &Group, to: MemberId, message: &Message) -> u128 {
+    pub(super) fn send_state(self, group: &Group, to: MemberId, message: &Message) -> u128 {
         let Message::Begin { base, .. } = *message else { return 0 };
         if !group.replica.leads_log_replica(to) {
             return 0;
         }
-        let last = Some(SnapshotEnd { timestamp: self.last_timestamp(), state: group.state(false) });
+        let last =
+            Some(SnapshotEnd { timestamp: self.partition.last_timestamp(), state: group.state(false) });
         self.send_body(group, to, Body::Piece(Piece { base, number: 0, items: Vec::new(), last }));
         base.checksum
     }
 
     /// Whether this message tells a log replica to begin where it has not begun, because the state is still to come.
-    pub(super) fn lacks_state(&self, message: &Message, end: u128) -> bool {
+    pub(super) fn lacks_state(self, message: &Message, end: u128) -> bool {
         matches!(*message, Message::Begin { base, .. } if end != 0 && self.group.borrow().must_begin(base))
     }
 
     /// Has a log replica begin behind `base`, with the state as of there.
-    pub(super) fn begin_with(&self, base: Anchor, end: SnapshotEnd) {
-        let Some((membership, ..)) = read_state(&end.state) else { return };
+    pub(super) fn begin_with(self, base: Anchor, end: SnapshotEnd) {
+        let Some((membership, ..)) = Metadata::decode(&end.state) else { return };
         {
             let mut group = self.group.borrow_mut();
             if !group.must_begin(base) {
                 return;
             }
-            group.places.learn_all(&self.hub, &membership);
+            group.places.learn_all(self.hub(), &membership);
             group.set_installed(end);
         }
         self.tell(Input::Installed { base, configuration: membership.configuration });
@@ -63,7 +63,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Writes down that the log begins anew, and takes up what is known from there on.
     pub(super) fn write_begin(
-        &self,
+        self,
         group: &mut Group,
         base: Anchor,
         configuration: &Configuration,
@@ -72,20 +72,20 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let end = installed.unwrap_or_else(|| {
             assert!(is_log_replica, "only a log without content begins anew without any");
             let membership = group.places.membership(configuration);
-            let state = state_of(&membership, &Sessions::default(), &group.settings, &group.kept);
+            let state = group.meta.without_sessions().encode(&membership);
             SnapshotEnd { timestamp: Timestamp(0), state }
         });
         let durable = match is_log_replica {
-            true => self.engine.begin(self.row().id, position(base), end.timestamp, &end.state)?,
+            true => self.engine().begin(self.id(), position(base), end.timestamp, &end.state)?,
             // A flip has written it down.
-            false => self.engine.nothing_to_write(),
+            false => self.engine().nothing_to_write(),
         };
-        if let Some((membership, sessions, settings, kept)) = read_state(&end.state) {
-            group.places.learn_all(&self.hub, &membership);
-            (group.sessions, group.settings, group.kept) = (sessions, settings, kept);
+        if let Some((membership, meta)) = Metadata::decode(&end.state) {
+            group.places.learn_all(self.hub(), &membership);
+            group.meta = meta;
             group.retained.begin(membership);
         }
-        self.observe(end.timestamp);
+        self.partition.observe(end.timestamp);
         Ok(durable)
     }
 }

@@ -5,9 +5,8 @@
 
 use super::log_reader::vote_for;
 use super::parking::Append;
-use super::{Group, anchor, kind_of};
+use super::{Group, Replication, anchor, kind_of};
 use crate::message::{Body, GroupMessage, Piece};
-use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Place, Slot};
 use evenkeel_paxos::{Anchor, Input, MemberId, MemberKind, Message, Output, Vote};
@@ -16,8 +15,8 @@ use evenkeel_storage::{Entry, Operation, Position};
 /// Approximate payload bytes in one message; more are sent in several.
 const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
-    pub(super) fn send(&self, group: &Group, to: MemberId, message: &Message, votes: &[Vote]) {
+impl<D: Disk, R: Runtime> Replication<'_, D, R> {
+    pub(crate) fn send(self, group: &Group, to: MemberId, message: &Message, votes: &[Vote]) {
         match *message {
             Message::Accept { after, .. } | Message::Entries { after, .. } if !votes.is_empty() => {
                 self.send_entries(group, to, message, after, votes);
@@ -34,7 +33,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Sends entries with their payloads, in several messages if they are large. Accepts may be cut anywhere, and a
     /// request may be answered in part.
-    fn send_entries(&self, group: &Group, to: MemberId, message: &Message, first: Anchor, votes: &[Vote]) {
+    fn send_entries(self, group: &Group, to: MemberId, message: &Message, first: Anchor, votes: &[Vote]) {
         if self.repeat_entries(group, to, message, votes) {
             return;
         }
@@ -44,7 +43,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             // Entries that were dropped or trimmed meanwhile are not sent; the other member asks again if it needs
             // them.
             let next = at.slot.next();
-            let held = self.engine.entry(self.row().id, next).or_else(|| group.reading.entry(next));
+            let held = self.engine().entry(self.id(), next).or_else(|| group.reading.entry(next));
             let Some((entry, _)) = held.filter(|(_, checksum)| *checksum == vote.checksum) else { break };
             bytes += payload_bytes(&entry);
             at = Anchor { slot: entry.slot, checksum: vote.checksum };
@@ -64,33 +63,33 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Followers are mostly sent the same entries. If that is so, sends a member those that another one was sent last.
-    fn repeat_entries(&self, group: &Group, to: MemberId, message: &Message, votes: &[Vote]) -> bool {
+    fn repeat_entries(self, group: &Group, to: MemberId, message: &Message, votes: &[Vote]) -> bool {
         let (Some(place), Some(last)) = (group.places.place(to), votes.last()) else { return false };
         let (message, end) = (*message, last.checksum);
         let outline = Body::Consensus { message, votes: Vec::new(), entries: Vec::new(), end, members: None };
-        self.hub.repeat(group.places.core(to), place, &self.message(group, to, outline))
+        self.hub().peers.repeat(group.places.core(to), place, &self.message(group, to, outline))
     }
 
-    pub(crate) fn send_body(&self, group: &Group, to: MemberId, body: Body) {
+    pub(crate) fn send_body(self, group: &Group, to: MemberId, body: Body) {
         let Some(place) = group.places.place(to) else { return };
-        self.hub.say(group.places.core(to), place, self.message(group, to, body));
+        self.hub().peers.say(group.places.core(to), place, self.message(group, to, body));
     }
 
-    pub(super) fn message(&self, group: &Group, to: MemberId, body: Body) -> GroupMessage {
-        let row = self.row();
+    pub(crate) fn message(self, group: &Group, to: MemberId, body: Body) -> GroupMessage {
+        let row = self.partition.row();
         let from = group.replica.member().id;
         GroupMessage { partition: row.id, generation: row.generation, from, to, body }
     }
 
     /// Hands older entries of the log to consensus, which will send them.
-    pub(super) fn load(&self, group: &mut Group, to: MemberId, after: Slot, upto: Slot, out: &mut Output) {
-        if self.load_from_backlog(group, to, after) {
+    pub(crate) fn load(self, group: &mut Group, to: MemberId, after: Slot, upto: Slot, out: &mut Output) {
+        if self.partition.catch_up().load_from_backlog(group, to, after) {
             return;
         }
-        let id = self.row().id;
+        let id = self.id();
         // A new log replica has no use for what is chosen, even if that is in memory.
         let is_new = after == Slot(0) && group.replica.leads_log_replica(to);
-        let Some(begins) = self.engine.position(id, after).filter(|_| !is_new) else {
+        let Some(begins) = self.engine().position(id, after).filter(|_| !is_new) else {
             match is_new || group.replica.may_leap(to) || !self.may_read_back(group, to, after) {
                 true => self.trimmed(group, to, after, out),
                 false => self.read_back(group, to, after),
@@ -101,10 +100,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// What consensus knows of the entries behind a slot, as far as they are in memory and fit into a message.
-    fn votes_behind(&self, after: Slot, upto: Slot) -> Vec<Vote> {
+    fn votes_behind(self, after: Slot, upto: Slot) -> Vec<Vote> {
         let (mut votes, mut bytes) = (Vec::new(), 0);
         for slot in after.0 + 1..=upto.0 {
-            let Some((entry, checksum)) = self.engine.entry(self.row().id, Slot(slot)) else { break };
+            let Some((entry, checksum)) = self.engine().entry(self.id(), Slot(slot)) else {
+                break;
+            };
             let Some(vote) = vote_for(&entry, checksum) else { break };
             bytes += payload_bytes(&entry);
             votes.push(vote);
@@ -117,10 +118,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Sends the others once more what they may lack of a log that has ended, because this leader answers nobody from
     /// now on. If one of two members that hold the end dies, the halves need the third one.
-    pub(crate) fn send_rest(&self, group: &Group) {
-        let (row, own, chosen) = (self.row(), group.replica.member().id, group.replica.chosen().slot);
+    pub(crate) fn send_rest(self, group: &Group) {
+        let (row, own, chosen) =
+            (self.partition.row(), group.replica.member().id, group.replica.chosen().slot);
         for (to, held) in group.replica.durable_logs() {
-            let after = self.engine.position(row.id, held).filter(|_| to != own && held < chosen);
+            let after = self.engine().position(row.id, held).filter(|_| to != own && held < chosen);
             let Some(after) = after.map(anchor) else { continue };
             let (ballot, generation) = (group.replica.promised(), row.generation);
             let message = Message::Accept { ballot, generation, after, chosen };
@@ -129,7 +131,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// What this leader has chosen lately, addressed to the member on a core.
-    pub(crate) fn announcement(&self, core: usize) -> Option<GroupMessage> {
+    pub(crate) fn announcement(self, core: usize) -> Option<GroupMessage> {
         let group = self.group.borrow();
         let message = group.replica.announcement().filter(|_| group.announcements > 0)?;
         let to = group.member_on(core)?;
@@ -137,18 +139,18 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Takes a message in, if its content matches its description.
-    pub(crate) fn receive(&self, place: Place, from: MemberId, to: MemberId, body: Body) {
+    pub(crate) fn receive(self, place: Place, from: MemberId, to: MemberId, body: Body) {
         {
             let mut group = self.group.borrow_mut();
-            if to != group.replica.member().id || self.life.is_halted() || group.is_paused() {
+            if to != group.replica.member().id || self.partition.life.is_halted() || group.is_paused() {
                 return;
             }
-            group.places.learn(&self.hub, from, place);
+            group.places.learn(self.hub(), from, place);
         }
         match body {
             Body::Consensus { message, votes, entries, end, members } => {
                 if let Some(members) = members {
-                    self.group.borrow_mut().places.learn_all(&self.hub, &members);
+                    self.group.borrow_mut().places.learn_all(self.hub(), &members);
                 }
                 if self.lacks_state(&message, end) {
                     return;
@@ -159,32 +161,34 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                     self.append_or_park(Append { from, message, entries, end });
                 }
             }
-            Body::PieceWanted { base, number, .. } => self.send_piece(from, base, number),
-            Body::Piece(Piece { base, last: Some(end), .. }) if self.kind() == MemberKind::Log => {
+            Body::PieceWanted { base, number, .. } => self.partition.sender().send_piece(from, base, number),
+            Body::Piece(Piece { base, last: Some(end), .. }) if self.partition.kind() == MemberKind::Log => {
                 self.begin_with(base, end);
             }
-            Body::Piece(piece) => self.take_piece(from, piece),
-            Body::Damaged => self.hear_of_damage(from),
-            Body::MarkWanted { keep } => self.tell_mark(from, keep),
-            Body::Marked(marked) => self.hear_of_mark(from, marked),
-            Body::PageWanted { page, kind } => self.send_page(from, page, kind),
-            Body::Page(bytes) => self.take_page(bytes),
-            Body::Differs => self.hear_of_difference(from),
-            Body::Held { upto } => self.hear_of_held(upto),
-            Body::Crowded { behind, bytes, bytes_max } => self.hear_of_crowd(from, behind, bytes, bytes_max),
+            Body::Piece(piece) => self.partition.receiver().take_piece(from, piece),
+            Body::Damaged => self.partition.repair().hear_of_damage(from),
+            Body::MarkWanted { keep } => self.partition.scrub().tell_mark(from, keep),
+            Body::Marked(marked) => self.partition.scrub().hear_of_mark(from, marked),
+            Body::PageWanted { page, kind } => self.partition.scrub().send_page(from, page, kind),
+            Body::Page(bytes) => self.partition.scrub().take_page(bytes),
+            Body::Differs => self.partition.scrub().hear_of_difference(from),
+            Body::Held { upto } => self.partition.retention().hear_of_held(upto),
+            Body::Crowded { behind, bytes, bytes_max } => {
+                self.partition.retention().hear_of_crowd(from, behind, bytes, bytes_max)
+            }
         }
     }
 
     /// Entries to be appended: they must chain to what the message says they follow, and there must be room.
     /// Returns the message if the engine does not admit its entries now.
-    pub(super) fn receive_entries(&self, append: Append) -> Option<Append> {
+    pub(super) fn receive_entries(self, append: Append) -> Option<Append> {
         let Append { from, message, entries, end } = append;
         let (ballot, after) = match message {
             Message::Accept { ballot, after, .. } | Message::Entries { ballot, after } => (ballot, after),
             _ => return None,
         };
-        self.report_held();
-        let row = self.row();
+        self.partition.retention().report_held();
+        let row = self.partition.row();
         let (mut votes, mut before) = (std::mem::take(&mut self.group.borrow_mut().votes), after);
         votes.clear();
         for entry in &entries {
@@ -194,17 +198,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             before = Anchor { slot: entry.slot, checksum };
         }
         // A new leader sends again what is not known to be chosen. What is here already takes no more room.
-        let known = self.applied();
+        let known = self.partition.applied();
         let is_here = |(entry, vote): &(&Entry, &Vote)| {
             let is_same = |here: Position| here.checksum == vote.checksum;
-            entry.slot <= known || self.engine.position(row.id, entry.slot).is_some_and(is_same)
+            entry.slot <= known || self.engine().position(row.id, entry.slot).is_some_and(is_same)
         };
         let here = entries.iter().zip(&votes).take_while(is_here).count();
         if before.checksum != end {
             // It is sent again.
             return None;
         }
-        if self.engine.admits(row.id, &entries[here..]).is_err() {
+        if self.engine().admits(row.id, &entries[here..]).is_err() {
             return Some(Append { from, message, entries, end });
         }
         let mut group = self.group.borrow_mut();
@@ -212,10 +216,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         group.incoming.clear();
         group.incoming.extend(entries.into_iter().map(Some));
         group.incoming_from = after.slot.next();
-        let now = self.now(&group.replica);
-        let facts = self.surroundings(&group.places);
         let input = Input::Message { from, message, entries: &votes };
-        group.replica.step(now, input, &facts, &mut group.out);
+        self.step(group, input);
         group.votes = votes;
         self.perform(group);
         if group.announcements == 0 {

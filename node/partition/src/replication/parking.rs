@@ -4,11 +4,12 @@
 //! messages in flight behind it, and a retransmission timeout. To consensus a parked message is just a delayed one:
 //! nothing in it is acknowledged.
 
+use super::Replication;
 use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_paxos::{MemberId, Message};
-use evenkeel_storage::{Entry, attributed};
-use std::cell::RefCell;
+use evenkeel_storage::Entry;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -32,6 +33,29 @@ pub(crate) struct Append {
 /// The parked messages of one replica, in log order. A retry task runs while there are any.
 pub(crate) type Parked = Rc<RefCell<VecDeque<Append>>>;
 
+/// The size of the messages that all replicas of a core have parked.
+#[derive(Default)]
+pub(crate) struct ParkedBytes(Cell<usize>);
+
+impl ParkedBytes {
+    fn park(&self, parked: &Parked, append: Append) {
+        let bytes = self.0.get() + append.bytes();
+        if bytes <= PARKED_BYTES_MAX {
+            self.0.set(bytes);
+            parked.borrow_mut().push_back(append);
+        }
+    }
+
+    fn release(&self, bytes: usize) {
+        assert!(bytes <= self.0.get(), "every parked message is counted");
+        self.0.update(|total| total - bytes);
+    }
+
+    fn discard(&self, parked: &Parked) {
+        self.release(parked.take().iter().map(Append::bytes).sum());
+    }
+}
+
 impl Append {
     fn bytes(&self) -> usize {
         self.entries.iter().map(super::payload_bytes).sum()
@@ -48,40 +72,27 @@ impl Append {
     }
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Appends the entries of a message, or parks it.
-    pub(super) fn append_or_park(&self, append: Append) {
+    pub(super) fn append_or_park(self, append: Append) {
         let parked = self.group.borrow().parked.upgrade();
         if let Some(parked) = parked {
             if parked.borrow().back().is_some_and(|last| append.follows(last)) {
-                return self.park(&parked, append);
+                return self.hub().parked.park(&parked, append);
             }
             // The leader has started again from an earlier slot.
-            discard(&parked, &self.hub.parked_bytes);
+            self.hub().parked.discard(&parked);
         }
         if let Some(refused) = self.receive_entries(append).filter(Append::is_catch_up) {
-            let (this, hub, parked) = (Rc::downgrade(&self.this()), self.hub.clone(), Parked::default());
-            self.park(&parked, refused);
+            let (this, hub, parked) = (self.partition.weak(), self.hub().clone(), Parked::default());
+            self.hub().parked.park(&parked, refused);
             self.group.borrow_mut().parked = Rc::downgrade(&parked);
-            self.hub.runtime.spawn(attributed(self.row().id, async move {
+            self.partition.spawn(async move {
                 retry(this, &hub.runtime, &parked).await;
-                discard(&parked, &hub.parked_bytes);
-            }));
+                hub.parked.discard(&parked);
+            });
         }
     }
-
-    fn park(&self, parked: &Parked, append: Append) {
-        let bytes = self.hub.parked_bytes.get() + append.bytes();
-        if bytes <= PARKED_BYTES_MAX {
-            self.hub.parked_bytes.set(bytes);
-            parked.borrow_mut().push_back(append);
-        }
-    }
-}
-
-fn discard(parked: &Parked, total_bytes: &std::cell::Cell<usize>) {
-    let bytes: usize = parked.take().iter().map(Append::bytes).sum();
-    total_bytes.set(total_bytes.get() - bytes);
 }
 
 /// Appends parked messages as the engine admits them, until none is left or the attempts are used up.
@@ -101,11 +112,11 @@ async fn retry<D: Disk, R: Runtime>(
             }
             let append = parked.borrow_mut().pop_front()?;
             let bytes = append.bytes();
-            if let Some(refused) = this.receive_entries(append) {
+            if let Some(refused) = this.replication().receive_entries(append) {
                 parked.borrow_mut().push_front(refused);
                 break;
             }
-            this.hub.parked_bytes.set(this.hub.parked_bytes.get() - bytes);
+            this.hub.parked.release(bytes);
             attempts = 0;
         }
     }

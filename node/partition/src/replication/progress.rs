@@ -36,7 +36,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             if now != *before {
                 return Poll::Ready(now);
             }
-            self.waiters.await_leader(context.waker());
+            self.life.await_leader(context.waker());
             Poll::Pending
         })
         .await

@@ -1,47 +1,47 @@
 //! How a group stands, told to the [roster](crate::hub::roster) of its core after each step.
 
-use super::Group;
+use super::{Group, Replication};
 use crate::hub::roster::Stand;
-use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_paxos::{MemberKind, Standing, Time};
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// This member is one of the core's from now on.
-    pub(crate) fn enter(&self) {
-        let (id, mut group) = (self.row().id, self.group.borrow_mut());
-        self.hub.roster.borrow_mut().enter(id, !group.is_log_replica());
-        group.places.enter(&self.hub, id);
+    pub(crate) fn enter(self) {
+        let (id, mut group) = (self.id(), self.group.borrow_mut());
+        self.hub().roster.borrow_mut().enter(id, !group.is_log_replica());
+        group.places.enter(self.hub(), id);
         // The time that it asked for may have come before it was one of them, and nobody told it.
-        self.hub.set_alarm(id, group.alarm, group.alarm);
-        self.stand.set(Some(Stand::default()));
+        self.hub().timers.set_alarm(id, group.alarm, group.alarm);
+        assert!(self.partition.stand.get().is_none(), "a replica is registered once");
+        self.partition.stand.set(Some(Stand::default()));
         self.tell_stand(&mut group);
     }
 
     /// It is none any more, whoever still holds it.
-    pub(crate) fn leave(&self) {
-        let Some(stand) = self.stand.take() else { return };
-        let (id, mut group) = (self.row().id, self.group.borrow_mut());
-        self.forget_mark(&mut group);
-        group.places.leave(&self.hub, id);
-        self.hub.roster.borrow_mut().leave(id, !group.is_log_replica(), stand);
+    pub(crate) fn leave(self) {
+        let Some(stand) = self.partition.stand.take() else { return };
+        let (id, mut group) = (self.id(), self.group.borrow_mut());
+        self.partition.scrub().forget_mark(&mut group);
+        group.places.leave(self.hub(), id);
+        self.hub().roster.borrow_mut().leave(id, !group.is_log_replica(), stand);
     }
 
     /// Something of this group may have changed. While nothing has, this costs next to nothing.
-    pub(crate) fn tell_stand(&self, group: &mut Group) {
-        let Some(before) = self.stand.get() else { return };
-        self.plan_mark(group);
+    pub(crate) fn tell_stand(self, group: &mut Group) {
+        let Some(before) = self.partition.stand.get() else { return };
+        self.partition.scrub().plan_mark(group);
         let stand = self.stand_of(group);
         if stand != before {
-            self.stand.set(Some(stand));
-            self.hub.roster.borrow_mut().change(self.row().id, before, stand);
+            self.partition.stand.set(Some(stand));
+            self.hub().roster.borrow_mut().change(self.id(), before, stand);
         }
     }
 
-    fn stand_of(&self, group: &Group) -> Stand {
+    fn stand_of(self, group: &Group) -> Stand {
         let (members, own) = (group.replica.configuration(), group.replica.member());
-        let leads = self.reign().is_some();
-        let is_outside = self.is_removed() || !members.contains(own.id);
+        let leads = self.partition.reign().is_some();
+        let is_outside = self.partition.is_removed() || !members.contains(own.id);
         let has_leader = match group.replica.standing() {
             Standing::Leader => true,
             Standing::Follower(leader) => leader.is_some(),

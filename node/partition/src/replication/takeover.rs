@@ -1,24 +1,23 @@
 //! What a new leader finds in the log that it adopts, chosen or not: writes that may be repeated, and what its table has
 //! partitions do.
 
-use super::Group;
+use super::{Group, Replication};
 use crate::format::note::Note;
 use crate::mistakes;
-use crate::partition::Partition;
 use crate::sessions::TokenNote;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Begins a reign with the log as it is.
-    pub(super) fn adopt(&self, group: &mut Group) {
-        let id = self.row().id;
+    pub(super) fn adopt(self, group: &mut Group) {
+        let id = self.id();
         let forgets = self.errs(mistakes::PENDING_TOKENS_FORGOTTEN);
         let is_late = self.errs(mistakes::DUTIES_AS_APPLIED);
-        let (chosen, end) = (self.applied(), self.engine.end(id).slot);
-        let (mut kept, mut known_at) = (group.kept.clone(), chosen);
+        let (chosen, end) = (self.partition.applied(), self.engine().end(id).slot);
+        let (mut kept, mut known_at) = (group.meta.kept.clone(), chosen);
         for slot in chosen.0 + 1..=end.0 {
-            let Some((entry, _)) = self.engine.entry(id, Slot(slot)) else { continue };
+            let Some((entry, _)) = self.engine().entry(id, Slot(slot)) else { continue };
             match Note::of(&entry) {
                 Ok(Some(Note::Token(TokenNote { token, .. }))) if !forgets => {
                     group.pending_tokens.insert((token.session, token.sequence), entry.slot);
@@ -33,14 +32,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             }
         }
         if kept.needs_tending() {
-            self.hub.errands.add(id);
+            self.hub().errands.add(id);
         }
         let mut standing = kept.standing;
         if self.errs(mistakes::LOCKS_FORGOTTEN) {
             standing.prepared = 0;
         }
-        self.locks.begin_reign(standing, (end, self.last_timestamp()));
-        self.cursors.begin_reign();
-        self.work.begin_reign(kept.table.map(|table| (known_at, table)), end);
+        self.partition.locks.begin_reign(standing, (end, self.partition.last_timestamp()));
+        self.partition.cursors.begin_reign();
+        self.partition.work.begin_reign(kept.table.map(|table| (known_at, table)), end);
     }
 }

@@ -10,9 +10,9 @@
 //!
 //! [`Engine::mark`]: evenkeel_storage::Engine::mark
 
+use super::Scrub;
 use crate::format::note::Note;
 use crate::mistakes;
-use crate::partition::Partition;
 use crate::replication::{Group, kind_of};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot, Timestamp};
@@ -58,66 +58,66 @@ fn mark_at(slot: Slot, timestamp: Timestamp) -> Entry {
     Entry { slot, timestamp, ..Note::Mark.entry() }
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     /// Has the core remind this member of its next mark, if it leads and something was written since the last one.
-    pub(crate) fn plan_mark(&self, group: &mut Group) {
+    pub(crate) fn plan_mark(self, group: &mut Group) {
         let is_wanted = group.marks.is_changed && group.leads();
         let Marks { due, planned, .. } = &mut group.marks;
         if *planned == is_wanted.then_some(*due) {
             return;
         }
         if is_wanted {
-            let soon_ns = spread(self.row().id, self.hub.config.mark_interval_ns / SOON_PART);
-            *due = (*due).max(self.hub.now().after(soon_ns));
+            let soon_ns = spread(self.id(), self.hub().config.mark_interval_ns / SOON_PART);
+            *due = (*due).max(self.hub().now().after(soon_ns));
         }
         let before = std::mem::replace(planned, is_wanted.then_some(*due));
-        self.hub.set_mark(self.row().id, before, *planned);
+        self.hub().timers.set_mark(self.id(), before, *planned);
     }
 
     /// The core is to remind this member of no mark any more.
-    pub(crate) fn forget_mark(&self, group: &mut Group) {
-        self.hub.set_mark(self.row().id, group.marks.planned.take(), None);
+    pub(crate) fn forget_mark(self, group: &mut Group) {
+        self.hub().timers.set_mark(self.id(), group.marks.planned.take(), None);
     }
 
     /// Marks the log: the time for which that was planned has come.
-    pub(crate) fn make_mark(&self) {
-        let (mut group, now) = (self.group.borrow_mut(), self.hub.now());
+    pub(crate) fn make_mark(self) {
+        let (mut group, now) = (self.partition.group.borrow_mut(), self.hub().now());
         group.marks.planned = None;
-        if !group.leads() || group.is_paused() || self.life.is_over() {
+        if !group.leads() || group.is_paused() || self.partition.life.is_over() {
             return;
         }
-        let interval_ns = self.hub.config.mark_interval_ns;
+        let interval_ns = self.hub().config.mark_interval_ns;
         group.marks.due = now.after(interval_ns);
-        if self.propose_next(&mut group, mark_at).is_err() {
+        if self.partition.propose_next(&mut group, mark_at).is_err() {
             group.marks.due = now.after(interval_ns / SOON_PART);
             self.plan_mark(&mut group);
         }
     }
 
     /// Marks the log now, if this member leads and its log takes it; yields the slot of the mark.
-    pub(crate) fn mark_now(&self) -> Option<Slot> {
-        let mut group = self.group.borrow_mut();
-        if !group.leads() || group.is_paused() || self.life.is_over() {
+    pub(super) fn mark_now(self) -> Option<Slot> {
+        let mut group = self.partition.group.borrow_mut();
+        if !group.leads() || group.is_paused() || self.partition.life.is_over() {
             return None;
         }
-        self.propose_next(&mut group, mark_at).ok()
+        self.partition.propose_next(&mut group, mark_at).ok()
     }
 
     /// Everything up to a mark is applied; entries up to `chosen` are chosen.
-    pub(crate) fn reach_mark(&self, group: &mut Group, mark: Slot, chosen: Slot) {
-        group.marks.reached(self.hub.now().after(self.hub.config.mark_interval_ns));
+    pub(crate) fn reach_mark(self, group: &mut Group, mark: Slot, chosen: Slot) {
+        group.marks.reached(self.hub().now().after(self.hub().config.mark_interval_ns));
         // The members are known as of the last chosen entry. A swap behind the mark, or the end of the log, is not part
         // of the state at the mark.
         let mut behind = (mark.0 + 1..=chosen.0).map(Slot);
         let is_swap =
             |(entry, _): (Entry, u128)| entry.lasting && matches!(kind_of(&entry), Some(EntryKind::Swap(_)));
-        if behind.any(|slot| self.engine.entry(self.row().id, slot).is_some_and(is_swap)) {
-            self.engine.pass_mark();
+        if behind.any(|slot| self.engine().entry(self.id(), slot).is_some_and(is_swap)) {
+            self.engine().pass_mark();
             return;
         }
         let state = group.state(!self.errs(mistakes::TOKENS_LOST_IN_CHECKPOINT));
         // The engine counts the marks that it has to pass over.
-        if self.engine.mark(self.row().id, &state).is_ok() && group.leads() {
+        if self.engine().mark(self.id(), &state).is_ok() && group.leads() {
             self.compare_at(group, mark);
         }
     }

@@ -61,7 +61,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// Partitions led from here whose copies were all found equal at a mark since this was last asked, the newest mark first.
     /// Where there is no [`Referee`], none is remembered. With one, a single copy agrees with itself.
     pub fn take_agreed(&self) -> Vec<Agreed> {
-        self.core.hub.agreed.0.take().into()
+        self.core.hub.scrub.agreed.0.take().into()
     }
 }
 

@@ -9,107 +9,104 @@
 
 use crate::error::ReadError;
 use crate::message::Body;
-use crate::partition::Partition;
+use crate::partition::{Partition, component};
 use crate::replication::Group;
 use crate::scrub::referee::REFEREE_PATIENCE;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use evenkeel_paxos::{Facts, Member, MemberId, MemberKind, Time};
-use evenkeel_storage::{self as storage, Damage, Engine, attributed};
-use std::cell::Cell;
+use evenkeel_storage::{self as storage, Damage, Engine};
+use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Whether something is wrong with the content here.
-    pub fn is_damaged(&self) -> bool {
-        let group = self.group.borrow();
-        group.places.is_damaged(group.replica.member().id, self.hub.now())
-    }
+component! {
+    /// Rebuilds this replica when its content is corrupt.
+    pub(crate) struct Repair { group: RefCell<Group> }
+}
 
+impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     /// Takes note that the content here is damaged, and works on it until it is whole.
-    pub(crate) fn begin_to_mend(&self) {
+    fn begin_to_mend(self) {
         let is_known = {
             let mut group = self.group.borrow_mut();
             let own = group.replica.member().id;
-            let is_known = group.places.is_damaged(own, self.hub.now());
+            let is_known = group.places.is_damaged(own, self.hub().now());
             group.places.note_damage(own, Time(u64::MAX));
-            self.tell_stand(&mut group);
+            self.partition.replication().tell_stand(&mut group);
             is_known
         };
         if !is_known {
-            let pause = Duration::from_nanos(self.hub.config.support.period_ns);
-            self.hub.runtime.spawn(attributed(
-                self.row().id,
-                mend(Rc::downgrade(&self.this()), self.hub.runtime.clone(), pause),
-            ));
+            let pause = Duration::from_nanos(self.hub().config.support.period_ns);
+            self.partition.spawn(mend(self.partition.weak(), self.hub().runtime.clone(), pause));
         }
     }
 
     /// One round of work on damaged content; it is repeated after a while.
-    fn look_after_damage(&self, may_copy: bool) {
+    fn look_after_damage(self, may_copy: bool) {
         self.tell_of_damage();
         self.give_way();
         if may_copy {
-            self.copy_again();
+            self.partition.receiver().copy_again();
         }
     }
 
     /// If the content here only differs from that of others, has a [referee](crate::scrub::referee) keep it: perhaps it was right.
     /// Yields whether that is over.
-    fn put_away(&self) -> Rc<Cell<bool>> {
-        let referee = self.hub.config.referee.clone();
-        let differs = self.engine.damage(self.row().id) == Some(Damage::Differs);
+    fn put_away(self) -> Rc<Cell<bool>> {
+        let referee = self.hub().config.referee.clone();
+        let differs = self.engine().damage(self.id()) == Some(Damage::Differs);
         let Some(referee) = referee.filter(|_| differs) else { return Rc::new(Cell::new(true)) };
         let (row, runtime, is_over) =
-            (self.row().clone(), self.hub.runtime.clone(), Rc::new(Cell::new(false)));
+            (self.partition.row.clone(), self.hub().runtime.clone(), Rc::new(Cell::new(false)));
         let told = is_over.clone();
-        self.hub.runtime.spawn(async move {
+        self.hub().runtime.spawn(async move {
             runtime.within(REFEREE_PATIENCE, referee.put_away(&row)).await;
             told.set(true);
         });
         is_over
     }
 
-    fn tell_of_damage(&self) {
+    fn tell_of_damage(self) {
         let group = self.group.borrow();
         let own = group.replica.member().id;
         let others = group.replica.configuration().ids().iter().filter(|&&id| id != own);
-        others.for_each(|&id| self.send_body(&group, id, Body::Damaged));
+        others.for_each(|&id| self.partition.replication().send_body(&group, id, Body::Damaged));
     }
 
     /// A member says that its content is damaged. This counts for as long as the next such message may take.
-    pub(crate) fn hear_of_damage(&self, from: MemberId) {
-        let until = self.hub.now().after(self.hub.config.support.lease_ns);
+    pub(crate) fn hear_of_damage(self, from: MemberId) {
+        let until = self.hub().now().after(self.hub().config.support.lease_ns);
         self.group.borrow_mut().places.note_damage(from, until);
         if !self.whole_members(&self.group.borrow()).is_empty() {
-            self.give_up_copy_of(from);
+            self.partition.receiver().give_up_copy_of(from);
         }
     }
 
     /// Hands leadership to a member with whole content, if this one leads and there is one.
-    pub(crate) fn give_way(&self) {
+    pub(crate) fn give_way(self) {
         let heir = {
             let group = self.group.borrow();
-            let facts = self.surroundings(&group.places);
-            let heir = group.replica.heir(self.hub.now(), &facts);
+            let facts = self.partition.surroundings(&group.places);
+            let heir = group.replica.heir(self.hub().now(), &facts);
             heir.filter(|&heir| !facts.is_damaged(heir)).or_else(|| self.lagging_heir(&group))
         };
         if heir.is_some() {
-            self.transfer(heir);
+            self.partition.transfer(heir);
         }
     }
 
     /// A whole member that may lead although it waits for content, if this leader is damaged and cannot give that.
     /// A log replica has all that it lacks, and a candidate fetches from there.
-    fn lagging_heir(&self, group: &Group) -> Option<MemberId> {
+    fn lagging_heir(self, group: &Group) -> Option<MemberId> {
         let has_log = group.replica.configuration().members().any(|member| member.kind == MemberKind::Log);
-        (group.leads() && has_log && self.is_damaged()).then(|| self.whole_members(group).first().copied())?
+        (group.leads() && has_log && self.partition.is_damaged())
+            .then(|| self.whole_members(group).first().copied())?
     }
 
     /// The other members that this core hears of and does not know to be damaged.
-    pub(crate) fn whole_members(&self, group: &Group) -> Vec<MemberId> {
-        let (facts, now) = (self.surroundings(&group.places), self.hub.now());
+    pub(super) fn whole_members(self, group: &Group) -> Vec<MemberId> {
+        let (facts, now) = (self.partition.surroundings(&group.places), self.hub().now());
         let own = group.replica.member().id;
         let is_whole = |&Member { id, kind }: &Member| {
             id != own && kind == MemberKind::Storage && facts.received(id).live(now) && !facts.is_damaged(id)
@@ -119,26 +116,26 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The member to copy content from: the leader, or another one if the leader's content is damaged, or if a log
     /// replica speaks in its place. The leader may be a member that this one does not know of yet.
-    pub(crate) fn source(&self, group: &Group, leader: Option<MemberId>) -> Option<MemberId> {
-        let now = self.hub.now();
+    pub(crate) fn source(self, group: &Group, leader: Option<MemberId>) -> Option<MemberId> {
+        let now = self.hub().now();
         let may_give =
             |&leader: &MemberId| !group.places.is_damaged(leader, now) && group.may_have_tree(leader);
         leader.filter(may_give).or_else(|| {
             let members = self.whole_members(group);
             // A removed member answers nobody, so the choice is random: the next attempt may ask another one.
-            let any = self.hub.runtime.random().checked_rem(members.len() as u64)?;
+            let any = self.hub().runtime.random().checked_rem(members.len() as u64)?;
             members.get(usize::try_from(any).ok()?).copied()
         })
     }
 
     /// The answer to a read that could not be carried out here. If damage is the cause, another member is asked to
     /// lead, and the client is told to ask there, or to ask again in a moment.
-    pub(crate) fn cannot_read(&self, error: storage::ReadError) -> ReadError {
-        if self.is_split() {
+    pub(crate) fn cannot_read(self, error: storage::ReadError) -> ReadError {
+        if self.partition.is_split() {
             // Its halves have what was asked for.
-            return self.redirect().into();
+            return self.partition.redirect().into();
         }
-        if !matches!(error, storage::ReadError::Tree(_)) || self.engine.damage(self.row().id).is_none() {
+        if !matches!(error, storage::ReadError::Tree(_)) || self.engine().damage(self.id()).is_none() {
             return error.into();
         }
         self.begin_to_mend();
@@ -146,15 +143,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !self.may_be_read_elsewhere() {
             return error.into();
         }
-        let mut redirect = self.redirect();
-        redirect.leader = redirect.leader.filter(|&leader| leader != self.member());
+        let mut redirect = self.partition.redirect();
+        redirect.leader = redirect.leader.filter(|&leader| leader != self.partition.member());
         redirect.into()
     }
 
     /// Whether another member may have whole content. A leader knows who is there; a follower may just have started.
-    fn may_be_read_elsewhere(&self) -> bool {
+    fn may_be_read_elsewhere(self) -> bool {
         let group = self.group.borrow();
-        let (own, now) = (group.replica.member().id, self.hub.now());
+        let (own, now) = (group.replica.member().id, self.hub().now());
         let is_whole = |&id: &MemberId| id != own && !group.places.is_damaged(id, now);
         match group.leads() {
             true => !self.whole_members(&group).is_empty(),
@@ -169,19 +166,19 @@ pub(crate) async fn keep_whole<D: Disk, R: Runtime>(
     partition: impl Fn(PartitionId) -> Option<Rc<Partition<D, R>>>,
 ) {
     while let Some(damaged) = engine.damaged().await {
-        damaged.into_iter().filter_map(&partition).for_each(|partition| partition.begin_to_mend());
+        damaged.into_iter().filter_map(&partition).for_each(|partition| partition.repair().begin_to_mend());
     }
 }
 
 /// Looks after a partition until its content is whole or it is gone.
 async fn mend<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R, pause: Duration) {
-    let Some(is_put_away) = partition.upgrade().map(|this| this.put_away()) else { return };
+    let Some(is_put_away) = partition.upgrade().map(|this| this.repair().put_away()) else { return };
     loop {
         let Some(this) = partition.upgrade() else { return };
         if !this.is_damaged() || this.life.is_over() {
             return;
         }
-        this.look_after_damage(is_put_away.get());
+        this.repair().look_after_damage(is_put_away.get());
         drop(this);
         runtime.sleep(pause).await;
     }

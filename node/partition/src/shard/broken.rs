@@ -10,15 +10,12 @@
 //! with what is left.
 
 use crate::error::{CreateError, RecoverError, RowFault};
-use crate::format::features::Kept;
 use crate::format::membership::{Charter, Membership};
+use crate::format::metadata::Metadata;
 use crate::partition::Partition;
-use crate::replication::state_of;
-use crate::sessions::Sessions;
 use crate::shard::recovery::Described;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::catalogue::PartitionSettings;
 use evenkeel_model::{Generation, PartitionId, Seat};
 use evenkeel_paxos::{Member, MemberId};
 use evenkeel_storage::{Missing, RecoveredPartition};
@@ -61,7 +58,7 @@ impl Broken {
         let (is_protected, lineage) = (false, Vec::new());
         let missing = found.missing.take().unwrap_or_default();
         (found.noted, found.pending, found.lasting, found.begun) = (Vec::new(), Vec::new(), Vec::new(), None);
-        let Ok(Described { charter, membership, sessions, settings, kept, .. }) = described else {
+        let Ok(Described { charter, membership, meta, .. }) = described else {
             return Broken {
                 found,
                 charter: None,
@@ -73,7 +70,7 @@ impl Broken {
             };
         };
         let is_only = membership.configuration.ids() == [charter.member.id];
-        let state = state_of(&membership, &sessions, &settings, &kept);
+        let state = meta.encode(&membership);
         Broken { found, charter: Some(charter), state, missing, is_only, is_protected, lineage }
     }
 
@@ -127,8 +124,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let mut broken = self.core.broken.borrow_mut();
         let Some(broken) = broken.get_mut(&id).filter(|broken| broken.charter.is_none()) else { return };
         let founders = Membership::first(&[seat]);
-        let settings = PartitionSettings::default();
-        broken.state = state_of(&founders, &Sessions::default(), &settings, &Kept::default());
+        broken.state = Metadata::default().encode(&founders);
         broken.charter = Some(Charter { member: seat.into(), founders, row: stored_row.to_vec() });
         broken.is_only = true;
     }

@@ -1,6 +1,5 @@
 //! Members of groups led here that do not do their work, because their cores are away or [sick](crate::hub::failure_detector).
 
-use crate::hub::Hub;
 use crate::partition::Partition;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{Disk, Runtime};
@@ -30,7 +29,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// time.
     pub fn failing(&self, silence: Duration) -> Vec<Failing> {
         let (hub, silence_ns) = (&self.core.hub, silence.as_nanos() as u64);
-        let cores = hub.pulses.borrow().failing(silence_ns, hub.now());
+        let cores = hub.peers.pulses.borrow().failing(silence_ns, hub.now());
         let active = hub.announcing.borrow();
         let suspects = hub.roster.borrow_mut().suspects(cores.clone(), &active, SUSPECTS_MAX);
         let mut failing = Vec::new();
@@ -49,19 +48,19 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// nothing if there is one already, or a sick one.
     pub fn supported_for(&self, silence: Duration) -> Option<Duration> {
         let hub = &self.core.hub;
-        let well_ns = hub.pulses.borrow().well_for(silence.as_nanos() as u64, hub.now());
+        let well_ns = hub.peers.pulses.borrow().well_for(silence.as_nanos() as u64, hub.now());
         well_ns.map(Duration::from_nanos)
     }
 
     /// Whether all cores of a node that share groups with this one ask it for support, and there is one.
     pub fn hears(&self, node: NodeId) -> bool {
-        self.core.hub.hears(node)
+        self.core.hub.peers.hears(node)
     }
 
     /// Whether a core that shares groups with this one has been well for long enough to be trusted with its members
     /// again.
     pub fn is_steady(&self, place: Place) -> bool {
-        self.core.hub.is_steady(place)
+        self.core.hub.peers.is_steady(place)
     }
 
     /// The members here that are none, as far as they know: their groups have replaced them, or have not taken them in.
@@ -133,7 +132,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             let Some(partition) = self.partitions.borrow().get(&id).cloned() else { continue };
             let group = partition.group.borrow();
             let facts = partition.surroundings(&group.places);
-            let before = self.hub.pulses.borrow().chosen_before(id);
+            let before = self.hub.peers.pulses.borrow().chosen_before(id);
             for &member in group.replica.configuration().ids() {
                 let lag = before.and_then(|before| group.replica.lags(member, before, now, &facts));
                 if let Some(lag) = lag {
@@ -149,20 +148,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         // One member alone may have a reason of its own.
         lags.retain(|_, (lagging, all)| *lagging * 2 > *all);
         let lagging: BTreeSet<Option<usize>> = lags.into_keys().collect();
-        self.hub.pulses.borrow_mut().look(now, &lagging, chosen);
-        if self.hub.is_sick(None) {
-            self.listed(|roster| &roster.led).iter().for_each(|partition| partition.give_way());
+        self.hub.peers.pulses.borrow_mut().look(now, &lagging, chosen);
+        if self.hub.peers.is_sick(None) {
+            self.listed(|roster| &roster.led).iter().for_each(|partition| partition.repair().give_way());
         }
-    }
-}
-
-impl<R: Runtime> Hub<R> {
-    /// Whether another core, or this one, works so badly that others should do its work.
-    pub fn is_sick(&self, core: Option<usize>) -> bool {
-        self.pulses.borrow().is_sick(core, self.now())
-    }
-
-    fn is_steady(&self, place: Place) -> bool {
-        self.core(place).is_none_or(|core| self.pulses.borrow().is_steady(core, self.now()))
     }
 }

@@ -4,7 +4,7 @@ use crate::hub::roster::{Ids, LedNews, Roster};
 use crate::partition::Partition;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
-use evenkeel_model::{Ballot, PartitionId};
+use evenkeel_model::PartitionId;
 use evenkeel_storage::space::CacheCounts;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
@@ -18,25 +18,13 @@ pub struct DiskUse {
     pub spare_bytes: u64,
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// The version of the members of its group, as far as this one knows. It rises with each change.
-    pub fn members_version(&self) -> u32 {
-        self.group.borrow().replica.configuration().version
-    }
-
-    /// The greatest ballot that this member has promised: its own while it leads.
-    pub fn ballot(&self) -> Ballot {
-        self.group.borrow().replica.promised()
-    }
-}
-
 impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Takes in a partition, in the place of what is here under its id.
     pub fn enter(&self, partition: Rc<Partition<D, R>>) {
         let id = partition.row().id;
         self.leave(id);
-        partition.enter();
-        if partition.reign().is_some() && partition.group.borrow().kept.needs_tending() {
+        partition.replication().enter();
+        if partition.reign().is_some() && partition.group.borrow().meta.kept.needs_tending() {
             self.hub.errands.add(id);
         }
         self.partitions.borrow_mut().insert(id, partition);
@@ -45,7 +33,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Lets go of a partition.
     pub fn leave(&self, id: PartitionId) -> Option<Rc<Partition<D, R>>> {
         let gone = self.partitions.borrow_mut().remove(&id);
-        gone.iter().for_each(|partition| partition.leave());
+        gone.iter().for_each(|partition| partition.replication().leave());
         gone
     }
 
@@ -71,12 +59,12 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     pub fn sick_count(&self) -> usize {
         let hub = &self.core.hub;
         // No silence is that long.
-        hub.pulses.borrow().failing(u64::MAX, hub.now()).len()
+        hub.peers.pulses.borrow().failing(u64::MAX, hub.now()).len()
     }
 
     /// Whether this core is sick itself, and hands over what it leads.
     pub fn is_sick(&self) -> bool {
-        self.core.hub.is_sick(None)
+        self.core.hub.peers.is_sick(None)
     }
 
     /// How many have damaged content here.

@@ -40,7 +40,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Registers a quarantined replica without starting it.
-    pub(crate) fn isolate(&self, found: &RecoveredPartition) {
+    pub(super) fn isolate(&self, found: &RecoveredPartition) {
         let described = self.describe(found);
         let mut lineage = Vec::new();
         if let Ok(described) = &described {

@@ -1,18 +1,17 @@
 //! Members as the log of their shard describes them: after a start, or when they begin.
 
 use crate::error::RowFault;
-use crate::format::features::Kept;
 use crate::format::membership::{Charter, Membership};
+use crate::format::metadata::Metadata;
 use crate::format::note::Note;
 use crate::mistakes;
 use crate::partition::Partition;
-use crate::replication::{Group, Places, Retained, anchor, first_image, kind_of, read_state};
+use crate::replication::{Group, Places, Retained, anchor, first_image, kind_of};
 use crate::scrub::marks::Marks;
-use crate::sessions::Sessions;
 use crate::shard::Inner;
 use crate::split::Split;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::catalogue::{PartitionRow, PartitionSettings};
+use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{ItemView, Slot};
 use evenkeel_paxos::{Durable, Record, Replica, Time, Vote};
 use evenkeel_storage::RecoveredPartition;
@@ -23,9 +22,7 @@ pub(crate) struct Described {
     pub charter: Charter,
     pub row: PartitionRow,
     pub membership: Membership,
-    pub sessions: Sessions,
-    pub settings: PartitionSettings,
-    pub kept: Kept,
+    pub meta: Metadata,
     /// The last entry of its log, if that is applied.
     pub split: Option<Box<Split>>,
 }
@@ -36,12 +33,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let fault = |what: &str| RowFault(format!("{what} cannot be read"));
         let charter = Charter::decode(&found.meta).ok_or_else(|| fault("its bootstrap record"))?;
         let row = parse_row(&charter.row)?;
-        let (mut membership, mut sessions, mut settings, mut kept) = match &found.begun {
-            Some(state) => read_state(state).ok_or_else(|| fault("the state of its snapshot"))?,
-            None => {
-                let (sessions, settings, kept) = Default::default();
-                (charter.founders.clone(), sessions, settings, kept)
-            }
+        let (mut membership, mut meta) = match &found.begun {
+            Some(state) => Metadata::decode(state).ok_or_else(|| fault("the state of its snapshot"))?,
+            None => (charter.founders.clone(), Metadata::default()),
         };
         let forgets = self.hub.runtime.errs(mistakes::TOKENS_LOST_AT_START);
         let mut split = None;
@@ -54,18 +48,18 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 }
                 // Before it, the log is that of the partition from which this one comes.
                 Some(Note::Split(_)) => membership = charter.founders.clone(),
-                Some(Note::Settings(next)) => settings.renew(next),
-                Some(next @ (Note::Table(_) | Note::Standing(_))) => drop(kept.pass(&next)),
+                Some(Note::Settings(next)) => meta.settings.renew(next),
+                Some(next @ (Note::Table(_) | Note::Standing(_))) => drop(meta.kept.pass(&next)),
                 Some(Note::Token(note)) if !forgets => {
-                    sessions.record(&note, entry.slot, entry.timestamp, first_image(entry));
+                    meta.sessions.record(&note, entry.slot, entry.timestamp, first_image(entry));
                 }
                 // Nothing was frozen there.
                 Some(Note::Mark) => self.engine.pass_mark(),
                 Some(Note::Token(_)) | None => {}
             }
         }
-        sessions.shrink(self.hub.config.outcomes_bytes_max);
-        Ok(Described { charter, row, membership, sessions, settings, kept, split })
+        meta.sessions.shrink(self.hub.config.outcomes_bytes_max);
+        Ok(Described { charter, row, membership, meta, split })
     }
 
     /// A member as the log describes it.
@@ -85,7 +79,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         restarted: bool,
     ) -> Result<Rc<Partition<D, R>>, RowFault> {
         let fault = |what: &str| RowFault(format!("{what} cannot be read"));
-        let Described { charter, row, membership, sessions, settings, kept, split } = described;
+        let Described { charter, row, membership, meta, split } = described;
         let mut places = Places::default();
         places.learn_all(&self.hub, &charter.founders);
         places.learn_all(&self.hub, &membership);
@@ -109,18 +103,18 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             durable.apply(&record, &votes);
         }
         // The promises of a group's only member are all in its own log.
-        let votes_from = if restarted && !is_sole { self.hub.votes_from } else { Time::default() };
+        let votes_from = if restarted && !is_sole { self.hub.peers.votes_from } else { Time::default() };
         let replica = Replica::recover(charter.member, found.generation, &durable, votes_from);
         let is_changed = found.last_slot > Slot(0);
         let marks = Marks::begin(found.id, self.hub.now(), self.hub.config.mark_interval_ns, is_changed);
         let retained = Retained::new(membership);
         let has_ended = split.is_some();
-        let mut group = Group::new(replica, places, sessions, settings, kept, marks, retained);
+        let mut group = Group::new(replica, places, meta, marks, retained);
         group.split = split;
         let (engine, hub, journal) = (self.engine.clone(), self.hub.clone(), self.journal.clone());
         let partition = Partition::open(row, engine, hub, journal, group, found.last_timestamp);
         if has_ended {
-            partition.end(&mut partition.group.borrow_mut());
+            partition.splitter().end(&mut partition.group.borrow_mut());
         }
         Ok(partition)
     }

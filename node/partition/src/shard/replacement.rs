@@ -136,7 +136,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Ends the member here: its records are gone, or belong to another one now.
     fn retire(&self, id: PartitionId) {
         if let Some(passed_over) = self.leave(id) {
-            passed_over.close();
+            passed_over.life.close();
             passed_over.retire();
         }
     }
@@ -161,7 +161,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Whether the group may count a member: as far as the log here shows it is one, or becomes one by a swap that stands
     /// there and may be chosen.
     pub fn may_count(&self, member: MemberId) -> bool {
-        let id = self.row().id;
+        let id = self.row.id;
         let counts = |members: &Membership| members.configuration.contains(member);
         let accepted = (self.engine.applied(id).slot.0 + 1..=self.engine.end(id).slot.0).map(Slot);
         let mut swaps = accepted.filter_map(|slot| {

@@ -11,15 +11,13 @@
 //! the other one catches up.
 
 use crate::error::{CreateError, RowFault};
-use crate::format::features::Kept;
 use crate::format::membership::{Charter, Membership};
+use crate::format::metadata::Metadata;
 use crate::mistakes;
-use crate::replication::state_of;
-use crate::sessions::Sessions;
 use crate::shard::recovery::parse_row;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, loaders};
+use evenkeel_model::catalogue::{PartitionRow, loaders};
 use evenkeel_model::{Ballot, Generation, PartitionId, Seat, Timestamp};
 use evenkeel_paxos::{MEMBERS_MAX, Member, MemberId};
 use evenkeel_storage::engine::Content;
@@ -59,6 +57,7 @@ struct UnderWay<D: Disk, R: Runtime> {
 impl<D: Disk, R: Runtime> Drop for UnderWay<D, R> {
     fn drop(&mut self) {
         let over = self.core.foundings.borrow_mut().remove(&self.id);
+        assert!(over.is_some(), "a restore stays registered until it ends");
         over.into_iter().flat_map(|founding| founding.waiting).for_each(Waker::wake);
     }
 }
@@ -184,8 +183,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         content: Content<D, R>,
     ) -> Result<(), CreateError> {
         let Beginning { id, charter, base, time } = beginning;
-        let (sessions, settings, kept) = (Sessions::default(), PartitionSettings::default(), Kept::default());
-        let (meta, state) = (charter.encode(), state_of(&charter.founders, &sessions, &settings, &kept));
+
+        let (meta, state) = (charter.encode(), Metadata::default().encode(&charter.founders));
         let promised = Ballot::default();
         let new =
             NewPartition { id, generation, meta: &meta, state: &state, base, timestamp: time, promised };

@@ -9,7 +9,11 @@
 
 use evenkeel_host::Runtime;
 use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
+
+/// Most copies that a core makes at the same time: each holds about a megabyte of pieces and pages in memory.
+const COPIES_MAX: usize = 16;
 
 /// Shortest time between two turns.
 const PAUSE_NS_MIN: u64 = 200_000;
@@ -20,6 +24,34 @@ const LATE_NS: u64 = 300_000;
 /// A core is full for so long after a copy has found no room. Another node is chosen within seconds; if there is none,
 /// copies are tried here again, but not all the time.
 const FULL_NS: u64 = 300_000_000_000;
+
+/// The snapshots that a core is receiving.
+#[derive(Default)]
+pub(crate) struct Transfers {
+    /// Each transfer holds a clone.
+    active: Rc<()>,
+    installed: Cell<u64>,
+}
+
+impl Transfers {
+    /// A permit for one more transfer, unless there are too many.
+    pub fn begin(&self) -> Option<Rc<()>> {
+        (Rc::strong_count(&self.active) <= COPIES_MAX).then(|| self.active.clone())
+    }
+
+    /// The window of one transfer. All of them share 2 MiB, half of what a link queues.
+    pub fn window_bytes(&self) -> u64 {
+        2 * 1024 * 1024 / (Rc::strong_count(&self.active) - 1).max(1) as u64
+    }
+
+    pub fn record_install(&self) {
+        self.installed.update(|count| count + 1);
+    }
+
+    pub fn installed(&self) -> u64 {
+        self.installed.get()
+    }
+}
 
 /// The turns of one core.
 pub(crate) struct Pace {

@@ -1,7 +1,7 @@
 //! Copying a partition's content from another member, when this one is too far behind or its own content is damaged.
 //!
 //! The receiver requests pieces in order, repeats a request after a timeout, and announces a window within which the
-//! sender may send ahead (`snapshot.rs`). Each piece goes into free pages at once, so a
+//! sender may send ahead (`sender.rs`). Each piece goes into free pages at once, so a
 //! copy takes hardly any memory and no log, whatever its size. The last piece brings members, outcomes, settings and duties.
 //! Then this member is paused until the content is durably in place, and only then is consensus told: a crash leaves
 //! either the old content or the whole copy.
@@ -14,21 +14,19 @@
 //!
 //! This module knows nothing of how the other member stores its content.
 
-use crate::format::features::Kept;
 use crate::format::membership::Membership;
+use crate::format::metadata::Metadata;
 use crate::health::Job;
-use crate::hub::CopyShare;
 use crate::message::{Body, Piece, SnapshotEnd};
-use crate::partition::Partition;
+use crate::partition::{Partition, component};
 use crate::replication::journal::Writes;
-use crate::replication::{Group, position, read_state};
-use crate::sessions::Sessions;
-use crate::snapshot::{WINDOW_ANNOUNCEMENT, WINDOW_PIECES_MAX};
+use crate::replication::{Group, position};
+use crate::snapshot::sender::{WINDOW_ANNOUNCEMENT, WINDOW_PIECES_MAX};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::catalogue::PartitionSettings;
 use evenkeel_paxos::{Anchor, Input, MemberId, Standing, Time};
 use evenkeel_storage::space::SpaceError;
-use evenkeel_storage::{CheckpointError, Installed, KeyAndImage, LoadError, Operation, Prepared, attributed};
+use evenkeel_storage::{CheckpointError, Installed, KeyAndImage, LoadError, Operation, Prepared};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::future::poll_fn;
@@ -46,6 +44,7 @@ const PIECE_ATTEMPTS_CONFIRMED: u32 = 100;
 const FLIP_AGAIN_AFTER: Duration = Duration::from_millis(300);
 
 /// A copy under way.
+#[derive(Default)]
 pub(crate) struct Fetch {
     from: MemberId,
     base: Option<Anchor>,
@@ -60,57 +59,52 @@ pub(crate) struct Fetch {
     is_given_up: bool,
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+component! {
+    /// Receives and installs a snapshot.
+    pub(crate) struct SnapshotReceiver { fetching: RefCell<Option<Fetch>> }
+}
+
+impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     /// Begins to copy the content that consensus lacks, from the member it names, or from a whole one if that is
     /// damaged or keeps only the log.
-    pub(crate) fn fetch_snapshot(&self, group: &Group, from: MemberId, base: Anchor) {
+    pub(crate) fn fetch_snapshot(self, group: &Group, from: MemberId, base: Anchor) {
         if let Some(fetch) = self.fetching.borrow_mut().as_mut() {
             fetch.is_confirmed = fetch.from == from && fetch.base.is_some_and(|own| base.slot <= own.slot);
         }
         let named = Some(from).filter(|&from| group.may_have_tree(from));
-        if let Some(from) = self.source(group, named).or(named) {
+        if let Some(from) = self.partition.repair().source(group, named).or(named) {
             self.begin_copy(from);
         }
     }
 
     /// Begins to replace damaged content by a copy, if any member has one to give.
-    pub(crate) fn copy_again(&self) {
+    pub(crate) fn copy_again(self) {
         let from = {
-            let group = self.group.borrow();
+            let group = self.partition.group.borrow();
             let Standing::Follower(leader) = group.replica.standing() else { return };
-            self.source(&group, leader)
+            self.partition.repair().source(&group, leader)
         };
         if from.is_some_and(|from| self.begin_copy(from)) {
-            self.life.rest();
+            self.partition.life.rest();
         }
     }
 
     /// Begins to copy the content from a member. Does nothing if a copy is under way already, or if this core makes too
     /// many; the caller has to ask again then.
-    fn begin_copy(&self, from: MemberId) -> bool {
+    fn begin_copy(self, from: MemberId) -> bool {
         let mut fetching = self.fetching.borrow_mut();
         if fetching.is_some() {
             return false;
         }
-        let Some(share) = self.hub.begin_copy() else { return false };
-        let (base, number, after, arrived, waker) = Default::default();
-        *fetching = Some(Fetch {
-            from,
-            base,
-            number,
-            after,
-            arrived,
-            waker,
-            is_confirmed: false,
-            is_given_up: false,
-        });
-        let (this, runtime) = (Rc::downgrade(&self.this()), self.hub.runtime.clone());
-        self.hub.runtime.spawn(attributed(self.row().id, copy(this, runtime, share)));
+        let Some(share) = self.hub().transfers.begin() else { return false };
+        *fetching = Some(Fetch { from, ..Fetch::default() });
+        let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
+        self.partition.spawn(copy(this, runtime, share));
         true
     }
 
     /// Gives up a copy from this member, if one is under way.
-    pub(crate) fn give_up_copy_of(&self, from: MemberId) {
+    pub(crate) fn give_up_copy_of(self, from: MemberId) {
         if let Some(fetch) = self.fetching.borrow_mut().as_mut().filter(|fetch| fetch.from == from) {
             fetch.is_given_up = true;
             fetch.waker.take().into_iter().for_each(Waker::wake);
@@ -118,20 +112,24 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Asks for the next piece, unless the copy is over.
-    fn ask_for_piece(&self) {
+    fn ask_for_piece(self) {
         let fetching = self.fetching.borrow();
         let Some(Fetch { from, base, number, after, .. }) = fetching.as_ref() else { return };
         let base = base.map(|base| base.slot);
         let body = Body::PieceWanted { base, number: *number, after: after.clone() };
-        self.send_body(&self.group.borrow(), *from, body);
+        self.partition.replication().send_body(&self.partition.group.borrow(), *from, body);
         if base.is_some() {
-            let (base, number) = (Some(WINDOW_ANNOUNCEMENT), self.hub.copy_window_bytes());
-            self.send_body(&self.group.borrow(), *from, Body::PieceWanted { base, number, after: None });
+            let (base, number) = (Some(WINDOW_ANNOUNCEMENT), self.hub().transfers.window_bytes());
+            self.partition.replication().send_body(
+                &self.partition.group.borrow(),
+                *from,
+                Body::PieceWanted { base, number, after: None },
+            );
         }
     }
 
     /// Takes a piece in, if it is within the window.
-    pub(crate) fn take_piece(&self, from: MemberId, piece: Piece) {
+    pub(crate) fn take_piece(self, from: MemberId, piece: Piece) {
         let mut fetching = self.fetching.borrow_mut();
         let Some(fetch) = fetching.as_mut() else { return };
         let window = fetch.number..fetch.number + WINDOW_PIECES_MAX as u64;
@@ -142,6 +140,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if fetch.from == from && is_expected {
             // If the first request was repeated, the sender has only the later snapshot.
             fetch.arrived.insert(piece.number, piece);
+            assert!(fetch.arrived.len() <= WINDOW_PIECES_MAX, "buffered pieces fit the window");
             if let Some(waker) = fetch.waker.take() {
                 waker.wake();
             }
@@ -149,7 +148,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The piece that has arrived, if the copy is still useful. From now on the next one may be asked for.
-    fn use_piece(&self) -> Option<Piece> {
+    fn use_piece(self) -> Option<Piece> {
         let mut fetching = self.fetching.borrow_mut();
         let fetch = fetching.as_mut()?;
         let piece = fetch.arrived.remove(&fetch.number)?;
@@ -165,76 +164,77 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Whether a copy as of `base` is still useful here.
-    fn is_of_use(&self, base: Anchor) -> bool {
-        let group = self.group.borrow();
-        let is_ahead = match self.life.rests() {
-            true => base.slot >= self.applied(),
-            false => base.slot > group.replica.chosen().slot && base.slot > self.applied(),
+    fn is_of_use(self, base: Anchor) -> bool {
+        let group = self.partition.group.borrow();
+        let is_ahead = match self.partition.life.rests() {
+            true => base.slot >= self.partition.applied(),
+            false => base.slot > group.replica.chosen().slot && base.slot > self.partition.applied(),
         };
-        is_ahead && !group.leads() && !self.life.is_over()
+        is_ahead && !group.leads() && !self.partition.life.is_over()
     }
 
     /// Puts the content in its place. From now on consensus is told nothing.
-    fn put_in_place(&self, copied: &Copied, prepared: Prepared<D, R>) -> Option<Installed<D, R>> {
+    fn put_in_place(self, copied: &Copied, prepared: Prepared<D, R>) -> Option<Installed<D, R>> {
         if !self.is_of_use(copied.base) {
             return None;
         }
         let installed = prepared.install(position(copied.base), copied.end.timestamp).ok()?;
-        self.group.borrow_mut().pause();
-        self.noted.lose();
+        self.partition.group.borrow_mut().pause();
+        self.partition.noted.lose();
         // Reads see it from now on.
-        self.set_applied(copied.base.slot);
+        self.partition.life.set_applied(copied.base.slot);
         Some(installed)
     }
 
-    /// Whether the disk had no room for the content that this member has to copy.
-    pub fn lacks_room(&self) -> bool {
-        self.life.lacks_room()
-    }
-
     /// Records the outcome of a transfer, so that repeated failures show in `evenkeel status`.
-    fn record_transfer(&self, result: Result<(), &dyn Display>) {
-        self.hub.health.record(Job::Snapshot, self.row().id, &result);
+    fn record_transfer(self, result: Result<(), &dyn Display>) {
+        self.hub().health.record(Job::Snapshot, self.id(), &result);
     }
 
     /// Takes note of whether there was room for a copy that has ended.
-    fn note_room(&self, found_room: bool) {
-        self.life.set_lacks_room(!found_room);
-        self.hub.pace.note_end(found_room, self.hub.runtime.now_ns());
+    fn note_room(self, found_room: bool) {
+        self.partition.life.set_lacks_room(!found_room);
+        self.hub().pace.note_end(found_room, self.hub().runtime.now_ns());
     }
 
     /// The content is durably in place: consensus is told so, unless it knows more already, and is told what has become
     /// durable meanwhile.
-    fn go_on(&self, copied: Copied) {
-        let Copied { base, end, membership, sessions, settings, kept } = copied;
+    fn go_on(self, copied: Copied) {
+        let Copied { base, end, membership, meta } = copied;
         self.note_room(true);
         self.record_transfer(Ok(()));
-        self.hub.snapshots_installed.update(|count| count + 1);
+        self.hub().transfers.record_install();
         let (deferred, is_news) = {
-            let mut group = self.group.borrow_mut();
+            let mut group = self.partition.group.borrow_mut();
             let group = &mut *group;
-            group.places.learn_all(&self.hub, &membership);
+            group.places.learn_all(self.hub(), &membership);
             let own = group.replica.member().id;
-            if group.places.is_damaged(own, self.hub.now()) {
+            if group.places.is_damaged(own, self.hub().now()) {
                 group.places.note_damage(own, Time::default());
-                self.hub.mended.set(self.hub.mended.get() + 1);
+                self.hub().scrub.record_repair();
             }
             let is_news = base.slot > group.replica.chosen().slot;
             if is_news {
                 group.set_installed(end);
             } else {
-                (group.sessions, group.settings, group.kept) = (sessions, settings, kept);
-                self.observe(end.timestamp);
+                group.meta = meta;
+                self.partition.observe(end.timestamp);
             }
             (group.resume(), is_news)
         };
         if is_news {
-            self.tell(Input::Installed { base, configuration: membership.configuration });
+            self.partition
+                .replication()
+                .tell(Input::Installed { base, configuration: membership.configuration });
         }
         if let Some(token) = deferred {
-            self.persisted(token);
+            self.partition.persisted(token);
         }
-        self.tell(Input::Liveness);
+        self.partition.replication().tell(Input::Liveness);
+    }
+
+    pub(crate) fn is_receiving(self) -> bool {
+        self.fetching.borrow().is_some()
     }
 }
 
@@ -243,9 +243,7 @@ struct Copied {
     base: Anchor,
     end: SnapshotEnd,
     membership: Membership,
-    sessions: Sessions,
-    settings: PartitionSettings,
-    kept: Kept,
+    meta: Metadata,
 }
 
 /// The items of a copy, as they come.
@@ -263,8 +261,8 @@ impl<D: Disk, R: Runtime> Source<D, R> {
             let Piece { base, items, last, .. } = self.piece().await?;
             self.items = items.into_iter().map(put).collect::<Option<_>>()?;
             if let Some(end) = last {
-                let (membership, sessions, settings, kept) = read_state(&end.state)?;
-                self.copied = Some(Copied { base, end, membership, sessions, settings, kept });
+                let (membership, meta) = Metadata::decode(&end.state)?;
+                self.copied = Some(Copied { base, end, membership, meta });
             }
         }
         self.items.pop_front()
@@ -274,41 +272,42 @@ impl<D: Disk, R: Runtime> Source<D, R> {
     async fn piece(&self) -> Option<Piece> {
         for attempt in 1..=PIECE_ATTEMPTS_CONFIRMED {
             if arrived(&self.partition, &self.runtime).await {
-                let piece = self.partition.upgrade()?.use_piece()?;
+                let piece = self.partition.upgrade()?.receiver().use_piece()?;
                 if piece.last.is_none() {
                     let hub = self.partition.upgrade()?.hub.clone();
                     hub.pace.turn(&self.runtime).await;
-                    self.partition.upgrade()?.ask_for_piece();
+                    self.partition.upgrade()?.receiver().ask_for_piece();
                 }
                 return Some(piece);
             }
             let this = self.partition.upgrade()?;
-            let is_confirmed = this.fetching.borrow().as_ref()?.is_confirmed && !this.life.is_over();
+            let is_confirmed =
+                this.receiver().fetching.borrow().as_ref()?.is_confirmed && !this.life.is_over();
             if attempt >= PIECE_ATTEMPTS && !is_confirmed {
                 break;
             }
-            this.ask_for_piece();
+            this.receiver().ask_for_piece();
         }
-        self.partition.upgrade()?.record_transfer(Err(&"the sending replica does not answer"));
+        self.partition.upgrade()?.receiver().record_transfer(Err(&"the sending replica does not answer"));
         None
     }
 }
 
 /// Copies the content, or gives up.
-async fn copy<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R, share: CopyShare<R>) {
+async fn copy<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R, share: Rc<()>) {
     copy_content(&partition, runtime).await;
     drop(share);
     if let Some(this) = partition.upgrade() {
-        *this.fetching.borrow_mut() = None;
-        this.end_rest(&mut this.group.borrow_mut());
+        *this.receiver().fetching.borrow_mut() = None;
+        this.replication().end_rest(&mut this.group.borrow_mut());
     }
 }
 
 async fn copy_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtime: R) -> Option<()> {
     let (engine, id) = {
         let this = partition.upgrade()?;
-        this.ask_for_piece();
-        (this.engine.clone(), this.row().id)
+        this.receiver().ask_for_piece();
+        (this.engine.clone(), this.row.id)
     };
     let (items, copied) = (VecDeque::new(), None);
     let mut source = Source { partition: partition.clone(), runtime: runtime.clone(), items, copied };
@@ -317,10 +316,10 @@ async fn copy_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, ru
     let copied = source.copied?;
     let prepared = engine.prepare(id, content, &copied.end.state).await.map_err(LoadError::from);
     let prepared = prepared.inspect_err(|fault| note_fault(partition, fault)).ok()?;
-    let installed = partition.upgrade()?.put_in_place(&copied, prepared)?;
+    let installed = partition.upgrade()?.receiver().put_in_place(&copied, prepared)?;
     while let Err(error) = installed.until_durable().await {
         let this = partition.upgrade()?;
-        this.record_transfer(Err(&error));
+        this.receiver().record_transfer(Err(&error));
         if let Some(reason) = engine.log_failure() {
             this.halt_because(&reason);
             return None;
@@ -329,7 +328,7 @@ async fn copy_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, ru
         runtime.sleep(FLIP_AGAIN_AFTER).await;
     }
     // Before the partition may be checkpointed again.
-    partition.upgrade()?.go_on(copied);
+    partition.upgrade()?.receiver().go_on(copied);
     drop(installed);
     Some(())
 }
@@ -337,9 +336,9 @@ async fn copy_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, ru
 /// Records a failed transfer, and whether the disk was full.
 fn note_fault<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, fault: &LoadError) {
     let Some(this) = partition.upgrade() else { return };
-    this.record_transfer(Err(fault));
+    this.receiver().record_transfer(Err(fault));
     if let LoadError::Checkpoint(CheckpointError::Space(SpaceError::Full { .. })) = fault {
-        this.note_room(false);
+        this.receiver().note_room(false);
     }
 }
 
@@ -354,7 +353,7 @@ fn put(operation: Operation) -> Option<KeyAndImage> {
 async fn arrived<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtime: &R) -> bool {
     let arrived = poll_fn(|context| {
         let Some(this) = partition.upgrade() else { return Poll::Ready(false) };
-        let mut fetching = this.fetching.borrow_mut();
+        let mut fetching = this.receiver().fetching.borrow_mut();
         match fetching.as_mut() {
             Some(fetch) if !fetch.arrived.contains_key(&fetch.number) && !fetch.is_given_up => {
                 fetch.waker = Some(context.waker().clone());

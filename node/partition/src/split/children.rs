@@ -14,6 +14,7 @@
 
 use crate::error::CreateError;
 use crate::format::membership::{Charter, Membership};
+use crate::format::metadata::Metadata;
 use crate::health::Job;
 use crate::mistakes;
 use crate::partition::Partition;
@@ -89,7 +90,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// How often a partition here was split, since the start.
     pub fn split_count(&self) -> u64 {
-        self.core.hub.splits.get()
+        self.core.hub.families.borrow().split_count()
     }
 }
 
@@ -111,7 +112,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let parent = parent.and_then(|parent| self.partitions.borrow().get(&parent).cloned());
         let Some(parent) = parent.filter(|parent| !parent.is_closed()) else { return };
         if parent.halves_in_log().is_some_and(|halves| halves.contains(&(id, generation))) {
-            parent.hear_of_half();
+            parent.splitter().hear_of_half();
         }
         if parent.is_split() {
             self.part(&parent);
@@ -149,10 +150,10 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Puts the halves in the place of a partition whose log has ended. If that is refused, it is tried again soon.
     pub fn part(&self, parent: &Partition<D, R>) {
         match self.begin_halves(parent) {
-            Ok(()) => parent.parted(),
+            Ok(()) => parent.life.part(),
             Err(_) => {
                 let again = self.hub.now().after(AGAIN_AFTER_NS);
-                self.hub.set_alarm(parent.row().id, None, Some(again));
+                self.hub.timers.set_alarm(parent.row().id, None, Some(again));
             }
         }
     }
@@ -181,8 +182,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         // Whatever the halves write is behind the record of the split, so nobody has to wait for that one.
         drop(self.engine.split(id, &split.halves[1].row.lower, [child(0), child(1)])?);
         self.leave(id);
-        self.hub.families.borrow_mut().forget(parent.row().parent, id);
-        self.hub.splits.set(self.hub.splits.get() + 1);
+        self.hub.families.borrow_mut().record_split(parent.row().parent, id);
         let halves = split.halves.iter().zip([left, right]);
         let halves = halves.map(|(half, charter)| self.begin_half(parent, half, charter, last_timestamp));
         let halves: Vec<_> = halves.collect();
@@ -209,9 +209,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             row: half.row.clone(),
             membership: charter.founders.clone(),
             charter,
-            sessions: if forgets { Sessions::default() } else { group.sessions.clone() },
-            settings: group.settings,
-            kept: group.kept.for_half(),
+            meta: Metadata {
+                sessions: if forgets { Sessions::default() } else { group.meta.sessions.clone() },
+                settings: group.meta.settings,
+                kept: group.meta.kept.for_half(),
+            },
             split: None,
         };
         let found = RecoveredPartition {

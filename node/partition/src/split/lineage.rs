@@ -10,6 +10,7 @@ pub(crate) struct Families {
     heirs: BTreeSet<(PartitionId, PartitionId)>,
     /// The halves of which the log of a partition here speaks, with that partition.
     expected: BTreeMap<PartitionId, PartitionId>,
+    split_count: u64,
 }
 
 impl Families {
@@ -45,6 +46,16 @@ impl Families {
         if let Some(parent) = parent {
             self.heirs.remove(&(parent, id));
         }
+    }
+
+    /// A partition has been replaced by its children.
+    pub fn record_split(&mut self, parent: Option<PartitionId>, id: PartitionId) {
+        self.forget(parent, id);
+        self.split_count += 1;
+    }
+
+    pub fn split_count(&self) -> u64 {
+        self.split_count
     }
 }
 

@@ -1,11 +1,12 @@
 //! What a transaction has prepared here is written or dropped, once it is decided. Anybody may say so, as often as he likes.
 
+use super::Transactions;
 use crate::error::WriteError;
 use crate::format::features::Standing;
 use crate::mistakes;
+use crate::partition::Image;
 use crate::partition::entry_size::{BATCH_BYTES_MAX, WriteSize};
 use crate::partition::multi_write::{Beside, Write};
-use crate::partition::{Image, Partition};
 use crate::transactions::prepared_row::{Fate, PreparedItem, row_key};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
@@ -25,26 +26,26 @@ struct Batch {
     bytes: usize,
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// Writes what a transaction has prepared here, or drops it; does nothing if there is nothing of that number. Durable when
     /// it returns. `decided` is when it was committed: what it writes is later.
     ///
     /// # Errors
     /// See [`WriteError`]; it may be repeated after any of them.
     pub async fn finish(
-        &self,
+        self,
         transaction: u128,
         commits: bool,
         decided: Timestamp,
     ) -> Result<(), WriteError> {
-        self.lead().await?;
-        let reign = self.reign.number();
+        self.partition.lead().await?;
+        let reign = self.partition.life.term();
         if commits {
             // The prepare was throttled already, and the keys stay locked until this is done.
-            self.wait_for_log_replica().await?;
+            self.partition.retention().wait_for_log_replica().await?;
         }
         self.know_locks().await.map_err(WriteError::from_read)?;
-        self.locks.note_end(transaction, self.last_timestamp());
+        self.locks.note_end(transaction, self.partition.last_timestamp());
         let mut is_known = false;
         loop {
             let items = self.locks.items_of(transaction);
@@ -53,7 +54,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             }
             is_known = true;
             let keys: Vec<Image> = items.iter().map(|(_, key)| key.clone()).collect();
-            let _latches = self.latches.hold_all(&keys).await;
+            let _latches = self.partition.latches.hold_all(&keys).await;
             // Somebody else may have finished it meanwhile.
             let is_left = |(_, key): &(u16, Image)| self.locks.is_held_by(transaction, key);
             let items: Vec<(u16, Image)> = items.into_iter().filter(is_left).collect();
@@ -73,24 +74,24 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ///
     /// No entry is too large: batches are bounded here, and each item alone was checked when it was prepared.
     async fn write_prepared(
-        &self,
+        self,
         transaction: u128,
         items: Vec<(u16, Image)>,
         decided: Timestamp,
         reign: u64,
     ) -> Result<(), WriteError> {
-        let is_plausible = decided.0 <= self.hub.wall_ns().saturating_add(DECIDED_AHEAD_NS_MAX);
-        let decided = if is_plausible { decided } else { self.last_timestamp() };
+        let is_plausible = decided.0 <= self.hub().wall_ns().saturating_add(DECIDED_AHEAD_NS_MAX);
+        let decided = if is_plausible { decided } else { self.partition.last_timestamp() };
         self.locks.note_commit(decided);
-        self.observe(decided);
+        self.partition.observe(decided);
         let mut batch = Batch::default();
         for (ordinal, key) in items {
-            let row: Image = Rc::from(row_key(&self.margin, transaction, ordinal));
-            let prepared = self.newest(&row).await.map_err(WriteError::from_read)?.image;
+            let row: Image = Rc::from(row_key(&self.partition.margin, transaction, ordinal));
+            let prepared = self.partition.newest(&row).await.map_err(WriteError::from_read)?.image;
             // If there is none, it was lost with the reign.
-            let Some(prepared) = prepared else { return Err(self.redirect().into()) };
-            let before = self.newest(&key).await.map_err(WriteError::from_read)?.image;
-            let bytes = self.entry_bytes(WriteSize::of(&key, before.as_deref(), Some(&prepared)));
+            let Some(prepared) = prepared else { return Err(self.partition.redirect().into()) };
+            let before = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
+            let bytes = self.partition.entry_bytes(WriteSize::of(&key, before.as_deref(), Some(&prepared)));
             if !batch.keys.is_empty() && batch.bytes + bytes > BATCH_BYTES_MAX {
                 self.end_waiting(transaction, std::mem::take(&mut batch), decided, reign)?;
             }
@@ -116,7 +117,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     fn drop_prepared(
-        &self,
+        self,
         transaction: u128,
         items: Vec<(u16, Image)>,
         reign: u64,
@@ -124,7 +125,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if items.is_empty() {
             return Ok(());
         }
-        let rows = items.iter().map(|(ordinal, _)| row_key(&self.margin, transaction, *ordinal));
+        let rows = items.iter().map(|(ordinal, _)| row_key(&self.partition.margin, transaction, *ordinal));
         let beside = Beside { delete: rows.collect(), ..Beside::default() };
         let keys = items.into_iter().map(|(_, key)| key).collect();
         let batch = Batch { keys, beside, ..Batch::default() };
@@ -133,16 +134,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Proposes the entry that ends the waiting of some items, and lets go of them.
     fn end_waiting(
-        &self,
+        self,
         transaction: u128,
         batch: Batch,
         decided: Timestamp,
         reign: u64,
     ) -> Result<(), WriteError> {
-        if self.reign() != Some(reign) {
-            return Err(self.redirect().into());
-        }
+        self.partition.check_term(reign)?;
         let Batch { keys, writes, mut beside, .. } = batch;
+        assert!(writes.len() <= keys.len(), "a commit writes only items that it has locked");
         let before = self.locks.standing();
         let standing = Standing {
             prepared: before.prepared - keys.len() as u32,
@@ -150,11 +150,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             decided,
         };
         beside.standing = Some(standing);
-        let proposal = self.propose_many(&writes, beside, reign)?;
+        let proposal = self.partition.propose_many(&writes, beside, reign)?;
         self.locks.note_tokens(standing.has_tokens);
         let is_early = self.errs(mistakes::LOCK_LET_GO_EARLY);
-        let until = if is_early { self.applied() } else { proposal.slot };
-        self.locks.release(transaction, &keys, until, self.applied());
+        let until = if is_early { self.partition.applied() } else { proposal.slot };
+        self.locks.release(transaction, &keys, until, self.partition.applied());
         Ok(())
     }
 }

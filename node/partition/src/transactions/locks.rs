@@ -5,21 +5,20 @@
 //! together with other items once that is applied: otherwise they could see one item of the transaction old and another
 //! one new.
 
+use super::Transactions;
 use super::prepared_row::{PreparedItem, parse_key};
 use crate::error::{ReadError, WriteError};
 use crate::format::features::Standing;
 use crate::mistakes;
+use crate::partition::Image;
 use crate::partition::write::Proposal;
-use crate::partition::{Image, Partition};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::aside::Aside;
 use evenkeel_model::{Slot, Timestamp};
 use evenkeel_storage::RangeQuery;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::Poll;
 use std::time::Duration;
 
 /// Most items of a partition that may be locked at once. Each takes its key in memory, twice.
@@ -120,7 +119,7 @@ impl Locks {
     }
 
     /// An item was deleted.
-    pub fn note_delete(&self, slot: Slot, _timestamp: Timestamp) {
+    pub fn note_delete(&self, slot: Slot) {
         self.last_delete.set(slot);
     }
 
@@ -150,26 +149,6 @@ impl Locks {
     /// An entry was proposed that says whether there may be names of transactions.
     pub fn note_tokens(&self, has_tokens: bool) {
         self.has_tokens.set(has_tokens);
-    }
-
-    /// Waits a moment for a locked key.
-    ///
-    /// # Errors
-    /// [`WriteError::Conflict`]: it is still locked.
-    pub async fn wait_free<D: Disk, R: Runtime>(
-        &self,
-        of: &Partition<D, R>,
-        key: &[u8],
-    ) -> Result<(), WriteError> {
-        of.know_locks().await.map_err(WriteError::from_read)?;
-        let free = poll_fn(|context| {
-            if !self.holds(key) {
-                return Poll::Ready(());
-            }
-            of.waiters.await_change(context.waker());
-            Poll::Pending
-        });
-        of.hub.runtime.within(LOCK_PATIENCE, free).await.ok_or(WriteError::Conflict)
     }
 
     /// A transaction is over here. `latest` is the greatest time in the log.
@@ -218,8 +197,10 @@ impl Locks {
 
     /// Locks keys for a transaction that carries out the request of this name; their rows are numbered from `first` on.
     pub fn lock(&self, transaction: u128, token: u128, first: u16, keys: &[Image], now_ns: u64) {
+        assert!(self.held.borrow().keys.len() + keys.len() <= LOCKED_ITEMS_MAX, "locks are bounded");
         let mut held = self.held.borrow_mut();
         for (key, ordinal) in keys.iter().cloned().zip(first..) {
+            assert!(!held.keys.contains_key(&key), "an item is locked by one transaction at a time");
             held.add(Waiting { transaction, token, ordinal, key }, now_ns);
         }
         self.recount(&held);
@@ -266,29 +247,27 @@ impl Locks {
     }
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// Reads which items are locked, unless this leader knows. The first one in a reign waits until everything is applied that
     /// this leader has adopted.
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub(crate) async fn know_locks(&self) -> Result<(), ReadError> {
+    pub(crate) async fn know_locks(self) -> Result<(), ReadError> {
         if !self.locks.are_unread.get() {
             return Ok(());
         }
-        let reading: Rc<[u8]> = Rc::from(self.margin.key(Aside::Prepared, &[]));
-        let _one_at_a_time = self.latches.hold(&reading).await;
+        let reading: Rc<[u8]> = Rc::from(self.partition.margin.key(Aside::Prepared, &[]));
+        let _one_at_a_time = self.partition.latches.hold(&reading).await;
         if !self.locks.are_unread.get() {
             return Ok(());
         }
-        let reign = self.reign().ok_or_else(|| self.redirect())?;
+        let reign = self.partition.leader_term()?;
         let adopted = Proposal { slot: self.locks.adopted.get(), reign };
-        self.chosen(adopted).await.map_err(|_| self.redirect())?;
+        self.partition.life.chosen(adopted).await.map_err(|_| self.partition.redirect())?;
         let waiting = self.read_prepared().await?;
-        if self.reign() != Some(reign) {
-            return Err(self.redirect().into());
-        }
-        let (now_ns, mut held) = (self.hub.runtime.now_ns(), self.locks.held.borrow_mut());
+        self.partition.check_term(reign)?;
+        let (now_ns, mut held) = (self.hub().runtime.now_ns(), self.locks.held.borrow_mut());
         waiting.into_iter().for_each(|item| held.add(item, now_ns));
         // Only the leader that prepared them knew the sizes of their old items.
         held.transactions.values_mut().for_each(|open| open.pins_features = true);
@@ -298,16 +277,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// All items that are prepared.
-    async fn read_prepared(&self) -> Result<Vec<Waiting>, ReadError> {
+    async fn read_prepared(self) -> Result<Vec<Waiting>, ReadError> {
         let mut waiting = Vec::new();
-        let (mut lower, upper) = self.margin.rows(Aside::Prepared);
+        let (mut lower, upper) = self.partition.margin.rows(Aside::Prepared);
         loop {
             let (items_max, bytes_max) = (LOCKED_ITEMS_MAX, usize::MAX);
             let rows = RangeQuery { lower, upper: Some(upper.clone()), reverse: false, items_max, bytes_max };
-            let page = self.engine.range(self.row.id, rows).await.map_err(|error| self.cannot_read(error))?;
+            let page = self.partition.read_rows(rows).await?;
             for (key, image) in &page.items {
                 let item = PreparedItem::parse(image)?;
-                let Some((transaction, ordinal)) = parse_key(&self.margin, key) else { continue };
+                let Some((transaction, ordinal)) = parse_key(&self.partition.margin, key) else { continue };
                 let (token, key) = (item.request.0, Rc::from(item.key));
                 waiting.push(Waiting { transaction, token, ordinal, key });
             }
@@ -319,11 +298,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The transactions that have something prepared here, and for how many nanoseconds this leader has known of each.
-    pub fn open_transactions(&self) -> Vec<(u128, u64)> {
-        if self.reign().is_none() {
+    pub fn open_transactions(self) -> Vec<(u128, u64)> {
+        if self.partition.reign().is_none() {
             return Vec::new();
         }
-        let (now_ns, held) = (self.hub.runtime.now_ns(), self.locks.held.borrow());
+        let (now_ns, held) = (self.hub().runtime.now_ns(), self.locks.held.borrow());
         let known_for = |open: &Open| now_ns.saturating_sub(open.since_ns);
         held.transactions.iter().map(|(&number, open)| (number, known_for(open))).collect()
     }
@@ -332,17 +311,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ///
     /// # Errors
     /// See [`ReadError`]: it cannot be read what is prepared.
-    pub async fn until_abandoned(&self, after: Duration) -> Result<(), ReadError> {
+    pub async fn until_abandoned(self, after: Duration) -> Result<(), ReadError> {
         loop {
-            let leads = poll_fn(|context| {
-                let leads = self.reign().is_some() && !self.is_closed();
-                if !leads || self.locks.are_any() {
-                    return Poll::Ready(leads);
-                }
-                self.waiters.await_change(context.waker());
-                Poll::Pending
-            });
-            if !leads.await {
+            let leads = || self.partition.reign().is_some() && !self.partition.is_closed();
+            self.partition.life.until(|| !leads() || self.locks.are_any()).await;
+            if !leads() {
                 return Ok(());
             }
             self.know_locks().await?;
@@ -351,7 +324,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             if rest.is_zero() {
                 return Ok(());
             }
-            self.hub.runtime.sleep(rest).await;
+            self.hub().runtime.sleep(rest).await;
         }
     }
 
@@ -359,22 +332,24 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ///
     /// # Errors
     /// Something is still prepared; it may be repeated.
-    pub(crate) async fn until_free_of_transactions(&self) -> Result<(), WriteError> {
-        let until_ns = self.hub.runtime.now_ns() + CLOSED_FOR.as_nanos() as u64;
+    pub(crate) async fn until_free_of_transactions(self) -> Result<(), WriteError> {
+        let until_ns = self.hub().runtime.now_ns() + CLOSED_FOR.as_nanos() as u64;
         self.locks.closed_until_ns.set(until_ns);
         self.know_locks().await.map_err(WriteError::from_read)?;
-        let free = poll_fn(|context| {
-            if self.is_free_of_transactions() || self.reign().is_none() {
-                return Poll::Ready(());
-            }
-            self.waiters.await_change(context.waker());
-            Poll::Pending
-        });
-        self.hub.runtime.within(CLOSED_FOR, free).await.ok_or(WriteError::Conflict)
+        let free =
+            self.partition.life.until(|| self.is_free_of_transactions() || self.partition.reign().is_none());
+        self.hub().runtime.within(CLOSED_FOR, free).await.ok_or(WriteError::Conflict)
     }
 
     /// Whether nothing is prepared.
-    pub(crate) fn is_free_of_transactions(&self) -> bool {
+    pub(crate) fn is_free_of_transactions(self) -> bool {
         !self.locks.are_any() || self.errs(mistakes::SPLIT_WHILE_PREPARED)
+    }
+
+    /// Waits briefly for a locked key. Fails with [`WriteError::Conflict`] if it stays locked.
+    pub(crate) async fn until_unlocked(self, key: &[u8]) -> Result<(), WriteError> {
+        self.know_locks().await.map_err(WriteError::from_read)?;
+        let free = self.partition.life.until(|| !self.locks.holds(key));
+        self.hub().runtime.within(LOCK_PATIENCE, free).await.ok_or(WriteError::Conflict)
     }
 }

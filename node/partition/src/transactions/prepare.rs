@@ -3,15 +3,16 @@
 
 use super::{
     Action, Change, FaultKind, Finding, Preparation, PreparedAs, READS_AT_ONCE_MAX, TOGETHER_BYTES_MAX,
+    Transactions,
 };
 use crate::error::WriteError;
 use crate::format::features::Standing;
 use crate::mistakes;
+use crate::partition::Image;
 use crate::partition::encoding::{checked, made_of};
 use crate::partition::entry_size::{ROW_OVERHEAD_BYTES, WriteSize, check_item_key, check_row_bytes};
 use crate::partition::multi_write::{Beside, Write};
 use crate::partition::write::{Proposal, holds};
-use crate::partition::{Image, Partition};
 use crate::transactions::prepared_row::{Fate, PreparedItem, row_key};
 use evenkeel_host::together::at_most;
 use evenkeel_host::{Disk, Runtime};
@@ -49,24 +50,24 @@ struct Judged {
     bytes: u64,
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// Checks actions against the newest items, and keeps what they make of them until the decision. What it says is durable.
     ///
     /// # Errors
     /// See [`WriteError`]; after [`WriteError::Unknown`] and [`WriteError::Log`] it may be done or not.
-    pub async fn prepare(&self, asked: &Preparation<'_>) -> Result<PreparedAs, WriteError> {
-        self.count_request();
+    pub async fn prepare(self, asked: &Preparation<'_>) -> Result<PreparedAs, WriteError> {
+        self.partition.count_request();
         let Some(keys) = self.keys_of(asked)? else { return Ok(PreparedAs::Apart) };
-        self.lead().await?;
-        let reign = self.reign.number();
-        self.spare_room().await?;
+        self.partition.lead().await?;
+        let reign = self.partition.life.term();
+        self.partition.retention().spare_room().await?;
         self.know_locks().await.map_err(WriteError::from_read)?;
         if !self.may_leave_traces() {
             return Err(Refused::Busy.into());
         }
         match self.prepare_latched(asked, &keys, reign).await? {
             Said::Proposed(proposal, answer) => {
-                self.chosen(proposal).await?;
+                self.partition.life.chosen(proposal).await?;
                 Ok(answer)
             }
             Said::Found(answer) => {
@@ -77,7 +78,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The keys of all actions, in order; nothing if some of them belong to another partition.
-    fn keys_of(&self, asked: &Preparation<'_>) -> Result<Option<Vec<Image>>, WriteError> {
+    fn keys_of(self, asked: &Preparation<'_>) -> Result<Option<Vec<Image>>, WriteError> {
         let mut sorted: Vec<&[u8]> = asked.actions.iter().map(|action| action.key).collect();
         sorted.sort_unstable();
         sorted.dedup();
@@ -87,30 +88,32 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             );
             return Err(ItemError::Malformed(text).into());
         }
-        self.check_key(asked.actions[0].key)?;
-        if self.row.id == PartitionId::CATALOGUE {
-            return Err(WriteError::NotOwned(self.row.id));
+        self.partition.check_key(asked.actions[0].key)?;
+        if self.id() == PartitionId::CATALOGUE {
+            return Err(WriteError::NotOwned(self.id()));
         }
-        if !sorted.iter().all(|key| self.row.owns(key)) {
+        if !sorted.iter().all(|key| self.partition.row.owns(key)) {
             return Ok(None);
         }
-        sorted.iter().try_for_each(|key| self.check_key(key).and_then(|()| check_item_key(key)))?;
+        sorted.iter().try_for_each(|key| self.partition.check_key(key).and_then(|()| check_item_key(key)))?;
         Ok(Some(asked.actions.iter().map(|action| Rc::from(action.key)).collect()))
     }
 
     /// Whether all members can read what transactions leave. Once the log says something of that kind, nobody comes in who
     /// cannot.
-    fn may_leave_traces(&self) -> bool {
-        self.work.is_any() || !self.group.borrow().kept.is_none() || self.reads_duties()
+    fn may_leave_traces(self) -> bool {
+        self.partition.work.is_any()
+            || !self.partition.group.borrow().meta.kept.is_none()
+            || self.partition.changelog().reads_duties()
     }
 
     async fn prepare_latched(
-        &self,
+        self,
         asked: &Preparation<'_>,
         keys: &[Image],
         reign: u64,
     ) -> Result<Said, WriteError> {
-        let _latches = self.latches.hold_all(keys).await;
+        let _latches = self.partition.latches.hold_all(keys).await;
         if keys.iter().all(|key| self.locks.is_held_by(asked.transaction, key)) {
             // The message was repeated.
             return Ok(Said::Found(PreparedAs::Ready(Vec::new())));
@@ -118,8 +121,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if let Some(known) = self.known_request(asked, &keys[0]).await? {
             return Ok(Said::Found(known));
         }
-        let newest = at_most(READS_AT_ONCE_MAX, keys.iter().map(|key| self.newest(key))).await;
-        let table_version = || self.work.newest().map(|task| task.table.version);
+        let newest = at_most(READS_AT_ONCE_MAX, keys.iter().map(|key| self.partition.newest(key))).await;
+        let table_version = || self.partition.work.newest().map(|task| task.table.version);
         let checked_by = table_version();
         let mut judged = Vec::with_capacity(keys.len());
         for ((key, action), newest) in keys.iter().zip(&asked.actions).zip(newest) {
@@ -131,7 +134,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if judged.iter().any(|one| one.fault != FaultKind::None) {
             return Ok(Said::Found(PreparedAs::Refused(findings(&asked.actions, &judged, false))));
         }
-        let has_indexes = self.work.newest().is_some_and(|task| task.has_indexes());
+        let has_indexes = self.partition.work.newest().is_some_and(|task| task.has_indexes());
         let findings = findings(&asked.actions, &judged, has_indexes);
         match asked.is_alone {
             true => self.write_at_once(asked, keys, judged, findings, reign),
@@ -141,7 +144,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// What is known of the request, unless it is new.
     async fn known_request(
-        &self,
+        self,
         asked: &Preparation<'_>,
         first: &[u8],
     ) -> Result<Option<PreparedAs>, WriteError> {
@@ -153,7 +156,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Ok(None);
         }
         let name = Rc::from(self.name_key(first, token));
-        let known = self.newest(&name).await.map_err(WriteError::from_read)?.image;
+        let known = self.partition.newest(&name).await.map_err(WriteError::from_read)?.image;
         Ok(known.map(|known| match known[HEADER_BYTES..] == hash.to_le_bytes() {
             true => PreparedAs::Before,
             false => PreparedAs::OtherRequest,
@@ -161,7 +164,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Holds an action against the newest image of its item, whose latch is held.
-    async fn judge(&self, key: &Image, action: &Action<'_>, newest: Newest) -> Result<Judged, WriteError> {
+    async fn judge(self, key: &Image, action: &Action<'_>, newest: Newest) -> Result<Judged, WriteError> {
         let before = newest.image.as_ref();
         let made = match action.change.map(|change| new_item(key, change, before)) {
             None => Ok(None),
@@ -169,11 +172,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             Some(made) => Ok(made?),
         };
         let (mut index_fault, mut is_full) = (None, false);
-        if action.change.is_some() && self.work.is_any() {
-            is_full = match self.may_write(key).await {
-                Err(WriteError::CollectionFull) => true,
-                may => may.map(|()| false)?,
-            };
+        if action.change.is_some() && self.partition.work.is_any() {
+            is_full = self.partition.changelog().is_full_for(key).await?;
             if let Ok(item) = &made {
                 index_fault = self.index_fault(key, before, item.as_deref())?;
             }
@@ -207,13 +207,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// The entry that has the item, with all that follows from it, could not be written: once the transaction is decided, that
     /// must be possible.
     fn index_fault(
-        &self,
+        self,
         key: &Image,
         before: Option<&Image>,
         item: Option<&[u8]>,
     ) -> Result<Option<IndexFault>, WriteError> {
-        let Some(task) = self.work.newest() else { return Ok(None) };
-        let more = match self.consequences(&task, key, before, item, Cause::Request) {
+        let Some(task) = self.partition.work.newest() else { return Ok(None) };
+        let more = match self.partition.changelog().consequences(&task, key, before, item, Cause::Request) {
             Err(WriteError::IndexKey(fault)) => return Ok(Some(*fault)),
             more => more?,
         };
@@ -221,16 +221,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             Some(item) => Operation::Put { key: key.clone(), image: Rc::from(item) },
             None => Operation::Delete { key: key.clone() },
         }]);
-        more.add_to(&self.margin, Slot(0), Timestamp(0), &mut operations);
+        more.add_to(&self.partition.margin, Slot(0), Timestamp(0), &mut operations);
         let entry = Entry { operations, note: NoteBytes::from_elem(0, BESIDE_BYTES_MAX), ..Entry::default() };
-        self.engine.admits(self.row.id, [&entry])?;
+        self.engine().admits(self.id(), [&entry])?;
         Ok(None)
     }
 
     /// If the actions may be a late copy, or come from a clock that is far ahead: the time that theirs should be a little
     /// above.
-    fn other_time(&self, asked: &Preparation<'_>) -> Option<Timestamp> {
-        let own = Timestamp(self.hub.wall_ns()).max(self.last_timestamp());
+    fn other_time(self, asked: &Preparation<'_>) -> Option<Timestamp> {
+        let own = Timestamp(self.hub().wall_ns()).max(self.partition.last_timestamp());
         let is_ahead = asked.time.0 > own.0.saturating_add(AHEAD_NS_MAX);
         let is_late = self.locks.may_be_over(asked.transaction, asked.time);
         (is_ahead || is_late && !self.errs(mistakes::OLD_PREPARE_TAKEN)).then_some(own)
@@ -238,7 +238,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Writes what the actions make of the items, which are all that the transaction is about.
     fn write_at_once(
-        &self,
+        self,
         asked: &Preparation<'_>,
         keys: &[Image],
         judged: Vec<Judged>,
@@ -262,7 +262,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             standing: Some(Standing { has_tokens: true, ..standing }),
             ..Beside::default()
         };
-        let Some(proposal) = fitting(self.propose_many(&writes, beside, reign), keys.len())? else {
+        let Some(proposal) = fitting(self.partition.propose_many(&writes, beside, reign), keys.len())? else {
             return Ok(Said::Found(PreparedAs::Apart));
         };
         self.locks.note_tokens(true);
@@ -271,17 +271,18 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Keeps what the actions make of the items, and locks these.
     fn keep(
-        &self,
+        self,
         asked: &Preparation<'_>,
         keys: &[Image],
         judged: &[Judged],
         findings: Vec<Finding>,
         reign: u64,
     ) -> Result<Said, WriteError> {
+        assert!(judged.iter().all(|one| one.fault == FaultKind::None), "only valid actions are prepared");
         if let Some(other) = self.other_time(asked) {
             return Ok(Said::Found(PreparedAs::OtherTime(other)));
         }
-        let now_ns = self.hub.runtime.now_ns();
+        let now_ns = self.hub().runtime.now_ns();
         let first = self.locks.next_row(asked.transaction, keys.len(), now_ns).ok_or(Refused::Busy)?;
         let row = |(at, (key, one)): (usize, (&Image, &Judged))| {
             let fate = match (&asked.actions[at].change, &one.item) {
@@ -292,15 +293,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             let is_first = asked.has_first && at == 0;
             let item = PreparedItem { fate, is_first, request: asked.request, key };
             // There are at most as many as a transaction has items.
-            (row_key(&self.margin, asked.transaction, first + at as u16), item.encode())
+            (row_key(&self.partition.margin, asked.transaction, first + at as u16), item.encode())
         };
         let standing = self.locks.standing();
         let standing = Standing { prepared: standing.prepared + keys.len() as u32, ..standing };
         let put = keys.iter().zip(judged).enumerate().map(row).collect();
         let beside = Beside { put, standing: Some(standing), ..Beside::default() };
         // Its entry, and each that follows, is later than the transaction's own time.
-        self.observe(asked.time);
-        let Some(proposal) = fitting(self.propose_many(&[], beside, reign), keys.len())? else {
+        self.partition.observe(asked.time);
+        let Some(proposal) = fitting(self.partition.propose_many(&[], beside, reign), keys.len())? else {
             return Ok(Said::Found(PreparedAs::Apart));
         };
         let is_known = asked.has_first || !self.errs(mistakes::NAME_IN_FIRST_GROUP_ONLY);

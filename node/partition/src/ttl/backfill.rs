@@ -11,11 +11,11 @@
 //! | 1 | 1 if the scan is complete, otherwise 0 |
 //! | … | the key at which the scan continues |
 
-use super::has_fraction;
+use super::{Ttl, has_fraction};
+use crate::changelog::backfill::Walked;
 use crate::error::WriteError;
 use crate::mistakes;
 use crate::partition::multi_write::Beside;
-use crate::partition::{Partition, Walked};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::aside::{Aside, is_item};
 use evenkeel_model::catalogue::duties::Role;
@@ -58,26 +58,26 @@ impl<'a> ProgressRow<'a> {
     }
 }
 
-impl<D: Disk, R: Runtime> Partition<D, R> {
+impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     /// Takes over the backfill for this leader term, in which `head` was read. Returns the key at which the scan
     /// continues, or `None` if no scan is needed.
     ///
     /// # Errors
     /// See [`WriteError`]; the call may be retried.
-    pub async fn resume_ttl_backfill(&self, reign: u64, head: &Head) -> Result<Option<Vec<u8>>, WriteError> {
+    pub async fn resume_ttl_backfill(self, reign: u64, head: &Head) -> Result<Option<Vec<u8>>, WriteError> {
         if self.ttl_attribute().is_none() || self.errs(mistakes::FRACTIONAL_TTL_IGNORED) {
             return Ok(None);
         }
-        let key = Rc::from(self.margin.key(Aside::Head, KEY_SUFFIX));
-        let image = self.newest(&key).await.map_err(WriteError::from_read)?.image;
+        let key = Rc::from(self.partition.margin.key(Aside::Head, KEY_SUFFIX));
+        let image = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
         let stored = image.as_deref().and_then(ProgressRow::parse);
         // After TTL is enabled, and in the right child of a split, a walk is about to schedule all items anyway.
         let is_covered =
-            head.walks.iter().any(|walk| walk.index == TableId(0) && walk.from <= self.row.lower);
+            head.walks.iter().any(|walk| walk.index == TableId(0) && walk.from <= self.partition.row.lower);
         let next = match stored {
             _ if is_covered => None,
-            Some(row) if row.is_current(self.row.id, self.ballot().round) => row.next,
-            _ => Some(&self.row.lower[..]),
+            Some(row) if row.is_current(self.id(), self.partition.ballot().round) => row.next,
+            _ => Some(&self.partition.row.lower[..]),
         };
         self.save_ttl_backfill(reign, next).await?;
         Ok(next.map(<[u8]>::to_vec))
@@ -88,28 +88,28 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ///
     /// # Errors
     /// See [`WriteError`]; the call may be retried.
-    pub async fn backfill_ttl(&self, reign: u64, from: &[u8], rows_max: usize) -> Result<Walked, WriteError> {
+    pub async fn backfill_ttl(self, reign: u64, from: &[u8], rows_max: usize) -> Result<Walked, WriteError> {
         let Some(attribute) = self.ttl_attribute() else { return Ok(Walked::default()) };
         let is_fractional = |key: &[u8], image: &[u8]| {
             is_item(key) && ItemView::parse(image).is_ok_and(|item| has_fraction(&item, &attribute))
         };
         let walk = Walk { index: TableId(0), from: from.to_vec() };
-        self.walk_filtered(reign, &walk, rows_max, &is_fractional).await
+        self.partition.changelog().walk_filtered(reign, &walk, rows_max, &is_fractional).await
     }
 
     /// Records the key at which the scan continues, or with `None` that it is complete. Chosen when it returns.
     ///
     /// # Errors
     /// See [`WriteError`]; the call may be retried.
-    pub async fn save_ttl_backfill(&self, reign: u64, next: Option<&[u8]>) -> Result<(), WriteError> {
-        let row = ProgressRow { partition: self.row.id, round: self.ballot().round, next };
-        let put = vec![(self.margin.key(Aside::Head, KEY_SUFFIX), row.encode())];
-        let proposal = self.propose_many(&[], Beside { put, ..Beside::default() }, reign)?;
-        self.chosen(proposal).await
+    pub async fn save_ttl_backfill(self, reign: u64, next: Option<&[u8]>) -> Result<(), WriteError> {
+        let row = ProgressRow { partition: self.id(), round: self.partition.ballot().round, next };
+        let put = vec![(self.partition.margin.key(Aside::Head, KEY_SUFFIX), row.encode())];
+        let proposal = self.partition.propose_many(&[], Beside { put, ..Beside::default() }, reign)?;
+        self.partition.life.chosen(proposal).await
     }
 
     /// The TTL attribute of a user's table. The ledger has only whole seconds.
-    fn ttl_attribute(&self) -> Option<String> {
+    fn ttl_attribute(self) -> Option<String> {
         let task = self.work.newest().filter(|task| task.table.duties.role == Role::Table)?;
         task.table.duties.expiry.as_ref().map(|expiry| expiry.attribute.clone())
     }

@@ -12,11 +12,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) fn compare_partition(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<ComparePartition>(frame).map_err(malformed)?;
         let partition = self.partition((&asked.partition).into(), (&asked.generation).into())?;
-        let leads = if asked.begin { partition.compare().is_some() } else { partition.serves() };
+        let leads = if asked.begin { partition.scrub().compare().is_some() } else { partition.serves() };
         if !leads {
             return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
         }
-        Ok(reply(&frame.header, &compared(partition.comparison())))
+        Ok(reply(&frame.header, &compared(partition.scrub().comparison())))
     }
 }
 

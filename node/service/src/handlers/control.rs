@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) fn control(&self) -> Result<Rc<Control<D, R>>, Rejection> {
+    pub(super) fn control(&self) -> Result<Rc<Control>, Rejection> {
         let elsewhere = || {
             let text = "the control plane runs on the catalogue leader (partition 0), not on this shard";
             Rejection::new(RefusalCode::WrongPartition, text)

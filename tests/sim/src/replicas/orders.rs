@@ -70,7 +70,7 @@ impl Service {
             Request::PassLead(order) => unfinished(self.succession.pass_lead(&order)),
             Request::Split(order) => {
                 let whole = self.local(order.partition);
-                if whole.is_some_and(|whole| !whole.open_transactions().is_empty()) {
+                if whole.is_some_and(|whole| !whole.transactions().open_transactions().is_empty()) {
                     self.outbox.note("split waited for a transaction");
                 }
                 let parted = orders::split_partition(&self.shard, &order, LEADER_PATIENCE).await;

@@ -34,8 +34,6 @@ const REPLACE_AFTER: Duration = Duration::from_secs(3);
 /// What every shard says it may still store.
 const FREE_BYTES: u64 = 32 << 20;
 
-type LocalControl = Control<MemoryDisk, TestRuntime>;
-
 /// Who a shard is, and whom it knows at the start.
 pub struct Identity {
     pub own: Place,
@@ -70,7 +68,7 @@ pub struct Service {
     incarnation: u64,
     pub outbox: Outbox<Addressed>,
     /// The control plane, on shards that hold the catalogue.
-    control: RefCell<Option<Rc<LocalControl>>>,
+    control: RefCell<Option<Rc<Control>>>,
     /// The map of all partitions, on shards that serve metadata or hold the catalogue.
     pub keeper: RefCell<Option<Rc<LocalKeeper>>>,
     /// Whether the metadata server here has ended, while the shard goes on.
@@ -191,7 +189,7 @@ impl Service {
     }
 
     /// The control plane beside the member of the catalogue that is here.
-    pub fn control(&self) -> Option<Rc<LocalControl>> {
+    pub fn control(&self) -> Option<Rc<Control>> {
         let partition = self.shard.serving(PartitionId::CATALOGUE, GENERATION)?;
         self.control.borrow().clone().filter(|control| control.is_beside(&partition))
     }

@@ -36,7 +36,7 @@ impl Replicas {
 
     /// The members that are to copy a partition again, after the last comparison that was made from here.
     pub fn found_wrong(&self, partition: usize) -> Vec<u32> {
-        let wrong = self.local(partition).map(|member| member.comparison().copying);
+        let wrong = self.local(partition).map(|member| member.scrub().comparison().copying);
         wrong.into_iter().flatten().map(|member| member.0).collect()
     }
 

@@ -118,7 +118,7 @@ impl Service {
     /// What partitions here say of their feeds.
     pub fn feeds(&self) -> Vec<Feed> {
         let feed = |partition: Rc<Local>| {
-            let report = partition.feed_report().ok()??;
+            let report = partition.changelog().feed_report().ok()??;
             let is_filling = report.sent.iter().any(|(_, _, is_filled)| !is_filled);
             let is_through = !is_filling && report.sent.iter().all(|(_, upto, _)| *upto >= report.end);
             let partition = partition_number(partition.row().id);

@@ -90,6 +90,7 @@ pub const RULES: Rules = Rules {
         level(10, "tools/gameday", "evenkeel-gameday"),
         level(11, "tools/cli", "evenkeel"),
         level(0, "tools/xtask", "xtask"),
+        level(9, "tests/node", "evenkeel-node-tests"),
         level(9, "tests/sim", "evenkeel-sim"),
         level(11, "tests/cluster", "evenkeel-cluster-tests"),
     ],

@@ -96,7 +96,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     /// Fails if a log replica is to take the place of another one where a copy waits to be taken back. That copy would
     /// be lost, so it has some seconds to come back early. Its shard is asked, because the copy may not have come to
     /// ask yet: there can be thousands of them, and new leaders.
-    pub(crate) async fn spare_copy(
+    pub(super) async fn spare_copy(
         &self,
         partition: &Partition<D, R>,
         change: &Change,

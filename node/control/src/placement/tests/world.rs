@@ -25,7 +25,7 @@ pub(super) struct World {
 
 impl World {
     /// One node for each of these zones, all up for long.
-    pub(super) fn new(zones: &[&str]) -> World {
+    pub(crate) fn new(zones: &[&str]) -> World {
         let view = View { now_ms: 1 << 40, ..View::default() };
         let mut world = World { view, limits: PlacementLimits::default(), members: 3 };
         for zone in zones {
@@ -67,21 +67,21 @@ impl World {
         self.view.groups.extend(rows.into_iter().map(group));
     }
 
-    pub(super) fn life(&self, id: u32) -> NodeLife {
+    pub(crate) fn life(&self, id: u32) -> NodeLife {
         self.view.nodes[id as usize - 1].life
     }
 
-    pub(super) fn turn(&mut self, id: u32, life: NodeLife) {
+    pub(crate) fn turn(&mut self, id: u32, life: NodeLife) {
         let node = &mut self.view.nodes[id as usize - 1];
         (node.life, node.since_ms) = (life, self.view.now_ms);
     }
 
-    pub(super) fn pass(&mut self, ms: u64) {
+    pub(crate) fn pass(&mut self, ms: u64) {
         self.view.now_ms += ms;
     }
 
     /// Log replicas take the seats of members whose nodes are down.
-    pub(super) fn stand_ins(&mut self) {
+    pub(crate) fn stand_ins(&mut self) {
         self.elect();
         let node = |node: &NodeView| {
             let (zone, host) = (node.zone.clone(), String::new());
@@ -107,7 +107,7 @@ impl World {
     }
 
     /// A node is back, and so are its copies for which log replicas stand in.
-    pub(super) fn take_back(&mut self, id: u32) {
+    pub(crate) fn take_back(&mut self, id: u32) {
         for group in &mut self.view.groups {
             let Some(former) = group.former.filter(|former| former.node == NodeId(id)) else { continue };
             for seat in group.seats.iter_mut().filter(|seat| seat.kind == MemberKind::Log) {
@@ -168,7 +168,7 @@ impl World {
         plan
     }
 
-    pub(super) fn carry_out(&mut self, step: &Step) {
+    pub(crate) fn carry_out(&mut self, step: &Step) {
         let (nodes, groups) = (&self.view.nodes, &mut self.view.groups);
         let node = |place: &Place| &nodes[place.node.0 as usize - 1];
         assert!(step.copies_to().iter().all(|place| node(place).life == UP), "{step:?}");
@@ -201,7 +201,7 @@ impl World {
     }
 
     /// Carries out plans until there is nothing to do; yields all steps.
-    pub(super) fn settle(&mut self) -> Vec<Step> {
+    pub(crate) fn settle(&mut self) -> Vec<Step> {
         let mut done = Vec::new();
         for _ in 0..PLANS_MAX {
             let steps = self.plan().steps;
@@ -215,7 +215,7 @@ impl World {
     }
 
     /// The copies of all groups.
-    pub(super) fn copies(&self) -> BTreeSet<(PartitionId, Place)> {
+    pub(crate) fn copies(&self) -> BTreeSet<(PartitionId, Place)> {
         let copies = |group: &GroupView| {
             let copies = group.seats.iter().filter(|seat| seat.kind == MemberKind::Storage);
             copies.map(|seat| (group.id, seat.place)).collect::<Vec<_>>()

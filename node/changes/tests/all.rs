@@ -1,6 +1,0 @@
-//! All tests of this crate in one program: the generic code under test is compiled once.
-
-mod cursors;
-mod due;
-mod indexes;
-mod world;

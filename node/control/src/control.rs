@@ -1,0 +1,243 @@
+//! The state of the control plane, and the controllers that own its parts.
+
+mod api;
+
+use crate::background::Chore;
+use crate::backups::{BackupController, Recoveries};
+use crate::catalogue::{Catalogue, Reign};
+use crate::groups::GroupController;
+use crate::groups::reconfiguration::Changes;
+use crate::health::census::Counted;
+use crate::health::{HealthController, Reported};
+use crate::host::{DynRuntime, Local, LocalShard};
+use crate::limits::{MEMBERS_AT_ONCE, TABLES_AT_ONCE};
+use crate::registry::NodeController;
+use crate::registry::rejoin::{RejoinController, Rejoining};
+use crate::repair::RepairController;
+use crate::repair::survey::Survey;
+use crate::restores::{RestoreController, Restores};
+use crate::splits::{SplitController, Splits};
+use crate::tables::TableController;
+use crate::tables::deletion::CleanupController;
+use crate::tables::indexes::IndexController;
+use crate::users::UserController;
+use crate::{DropGuard, Members, Nodes, Reports, Succession};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{ClusterId, NodeId, PartitionId, Place, TableId};
+use evenkeel_partition::{Job, Partition, Retry, Shard};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeSet, HashMap};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// What the control plane works with.
+pub struct ControlParts<D: Disk, R: Runtime> {
+    /// Where it runs.
+    pub runtime: R,
+    /// The shard of this core.
+    pub shard: Rc<Shard<D, R>>,
+    /// The way to members on other shards.
+    pub members: Rc<dyn Members>,
+    /// What changes the members of the groups that this shard leads.
+    pub succession: Rc<Succession<D, R>>,
+    /// Where nodes are.
+    pub nodes: Rc<Nodes>,
+    /// This shard.
+    pub own: Place,
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// How long a node may be down before its copies are made on others: asked each time, because it may change.
+    pub replace_after: Box<dyn Fn() -> Duration>,
+}
+
+/// The control plane of the cluster, beside one member of partition 0. It works only while that member leads.
+pub struct Control {
+    pub(crate) runtime: DynRuntime,
+    pub(crate) shard: Rc<dyn LocalShard>,
+    pub(crate) members: Rc<dyn Members>,
+    pub(crate) nodes: Rc<Nodes>,
+    pub(crate) own: Place,
+    pub(crate) cluster: ClusterId,
+    pub(crate) replace_after: Box<dyn Fn() -> Duration>,
+    pub(crate) catalogue: Catalogue,
+    /// One permit for each table whose groups are being made or dropped.
+    tables_at_once: Semaphore,
+    /// One permit for each member that is being made, dropped or told something.
+    members_at_once: Semaphore,
+    closing: Cell<bool>,
+    /// Pieces of work in the background.
+    working: Cell<usize>,
+    /// Makes the members that are still missing.
+    completing: Chore,
+    /// Drops the members of deleted tables.
+    sweeping: Chore,
+    pub(crate) changes: Changes,
+    pub(crate) splits: Splits,
+    /// The tables whose indexes are being made, filled or deleted, each with the reign in which that is so.
+    indexing: RefCell<BTreeSet<(Reign, TableId)>>,
+    recoveries: Recoveries,
+    pub(crate) restores: Restores,
+    /// Shards that have lost records.
+    rejoining: RefCell<HashMap<Place, Rejoining>>,
+    pub(crate) reports: Reports,
+    pub(crate) health: Reported,
+    counted: Counted,
+    pub(crate) survey: Survey,
+}
+
+impl Control {
+    /// The control plane beside this member of partition 0; [`Control::run`] sets it to work.
+    pub fn new<D: Disk, R: Runtime>(parts: ControlParts<D, R>, partition: Rc<Partition<D, R>>) -> Control {
+        let ControlParts { runtime, shard, members, succession, nodes, own, cluster, replace_after } = parts;
+        let (runtime, shard) = (DynRuntime::new(runtime), Rc::new(Local { shard, succession }));
+        Control {
+            catalogue: Catalogue::new(partition, shard.clone(), runtime.clone()),
+            runtime,
+            shard,
+            members,
+            nodes,
+            own,
+            cluster,
+            replace_after,
+            tables_at_once: Semaphore::new(TABLES_AT_ONCE),
+            members_at_once: Semaphore::new(MEMBERS_AT_ONCE),
+            closing: Cell::new(false),
+            working: Cell::new(0),
+            completing: Chore::default(),
+            sweeping: Chore::default(),
+            changes: Changes::default(),
+            splits: Splits::default(),
+            indexing: RefCell::default(),
+            recoveries: Recoveries::default(),
+            restores: Restores::default(),
+            rejoining: RefCell::default(),
+            reports: Reports::default(),
+            health: Reported::default(),
+            counted: Counted::default(),
+            survey: Survey::default(),
+        }
+    }
+
+    /// Begins nothing more. The next leader finishes what is left half done.
+    pub fn close(&self) {
+        self.closing.set(true);
+    }
+
+    /// Whether it runs beside this member.
+    pub fn is_beside<D: Disk, R: Runtime>(&self, partition: &Rc<Partition<D, R>>) -> bool {
+        std::ptr::addr_eq(self.catalogue.partition(), Rc::as_ptr(partition))
+    }
+
+    /// Whether nothing is being done in the background.
+    pub fn is_idle(&self) -> bool {
+        self.working.get() == 0
+    }
+
+    /// Counts as work in the background until the returned guard is dropped.
+    pub(crate) fn begin_work(&self) -> DropGuard<impl FnMut()> {
+        self.working.set(self.working.get() + 1);
+        DropGuard(|| self.working.set(self.working.get() - 1))
+    }
+
+    /// Milliseconds since the Unix epoch.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.shard.wall_ns() / 1_000_000
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.closing.get()
+    }
+
+    /// What shards have reported since this member leads the catalogue.
+    pub fn reports(&self) -> &Reports {
+        &self.reports
+    }
+
+    /// Whether a node does not answer at the moment, as far as its links or its reports show.
+    pub(crate) fn is_away(&self, node: NodeId) -> bool {
+        self.shard.is_silent(node) || self.reports.is_silent(node, self.runtime.now_ns())
+    }
+
+    /// The partitions with a replica that a running shard reports as quarantined.
+    pub fn quarantined(&self) -> BTreeSet<PartitionId> {
+        self.health.quarantined()
+    }
+
+    /// Starts the record of a retry loop of the control plane.
+    pub(crate) fn retry(&self) -> Retry {
+        self.shard.health().retry(Job::Control, None)
+    }
+
+    pub(crate) fn tables(self: &Rc<Self>) -> TableController<'_> {
+        TableController::new(self, &self.tables_at_once)
+    }
+
+    pub(crate) fn indexes(self: &Rc<Self>) -> IndexController<'_> {
+        IndexController::new(self, &self.indexing)
+    }
+
+    pub(crate) fn cleanup(self: &Rc<Self>) -> CleanupController<'_> {
+        CleanupController::new(self, &self.sweeping)
+    }
+
+    pub(crate) fn groups(self: &Rc<Self>) -> GroupController<'_> {
+        GroupController::new(self, &self.changes, &self.members_at_once, &self.completing)
+    }
+
+    pub(crate) fn registry(self: &Rc<Self>) -> NodeController<'_> {
+        NodeController::new(self)
+    }
+
+    pub(crate) fn rejoins(self: &Rc<Self>) -> RejoinController<'_> {
+        RejoinController::new(self, &self.rejoining)
+    }
+
+    pub(crate) fn repair(self: &Rc<Self>) -> RepairController<'_> {
+        RepairController::new(self, &self.survey)
+    }
+
+    pub(crate) fn splits(self: &Rc<Self>) -> SplitController<'_> {
+        SplitController::new(self, &self.splits)
+    }
+
+    pub(crate) fn restores(self: &Rc<Self>) -> RestoreController<'_> {
+        RestoreController::new(self, &self.restores)
+    }
+
+    pub(crate) fn backups(self: &Rc<Self>) -> BackupController<'_> {
+        BackupController::new(self, &self.recoveries)
+    }
+
+    pub(crate) fn health(self: &Rc<Self>) -> HealthController<'_> {
+        HealthController::new(self, &self.health, &self.counted)
+    }
+
+    fn users(self: &Rc<Self>) -> UserController<'_> {
+        UserController::new(self)
+    }
+}
+
+/// Declares a controller: a handle, passed by value, that borrows its own state and the catalogue from [`Control`].
+macro_rules! controller {
+    ($(#[$doc:meta])* struct $name:ident { $($field:ident: $state:ty),* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy)]
+        #[allow(dead_code, reason = "not every controller needs all shared fields")]
+        pub(crate) struct $name<'a> {
+            control: &'a std::rc::Rc<$crate::Control>,
+            catalogue: &'a $crate::catalogue::Catalogue,
+            reports: &'a $crate::Reports,
+            runtime: &'a $crate::host::DynRuntime,
+            $($field: &'a $state,)*
+        }
+
+        impl<'a> $name<'a> {
+            pub(crate) fn new(control: &'a std::rc::Rc<$crate::Control>, $($field: &'a $state),*) -> Self {
+                let (catalogue, reports, runtime) = (&control.catalogue, &control.reports, &control.runtime);
+                Self { control, catalogue, reports, runtime, $($field),* }
+            }
+        }
+    };
+}
+pub(crate) use controller;

@@ -1,0 +1,242 @@
+//! What the controllers need from their core, as object-safe traits.
+//!
+//! The control plane is off the request path, so it pays for dynamic dispatch and boxed futures. In return it is compiled
+//! once, here, and not for each disk and runtime. The methods are those of the types behind the traits.
+
+use crate::groups::reconfiguration::Order;
+use crate::limits::LEADER_PATIENCE;
+use crate::{MemberState, Succession, Unfinished, orders};
+use evenkeel_host::{Disk, Mistake, Runtime};
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{Generation, NodeId, PartitionId, Slot};
+use evenkeel_partition::{
+    Change, CreateError, Health, Outcome, Page, Partition, RangeRequest, ReadError, Redirect, Shard, Terms,
+    WriteError,
+};
+use evenkeel_paxos::Member;
+use evenkeel_wire::message::{AskFeed, FeedState, Parted, RenewDuties, RenewSettings, SplitPartition};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+type Fallible<'a, T, E = WriteError> = BoxFuture<'a, Result<T, E>>;
+
+/// The local replica of the catalogue.
+pub(crate) trait CatalogueReplica {
+    fn row(&self) -> &PartitionRow;
+    fn reign(&self) -> Option<u64>;
+    fn redirect(&self) -> Redirect;
+    fn applied(&self) -> Slot;
+    fn reads_duties(&self) -> bool;
+    fn reads_splits(&self) -> bool;
+    fn until_leading(&self, leads: bool) -> BoxFuture<'_, bool>;
+    fn get<'a>(&'a self, key: &'a [u8]) -> Fallible<'a, Option<Rc<[u8]>>, ReadError>;
+    fn range<'a>(&'a self, request: RangeRequest<'a>) -> Fallible<'a, Page, ReadError>;
+    fn write<'a>(&'a self, key: &'a [u8], change: Change<'a>, terms: Terms<'a>) -> Fallible<'a, Outcome>;
+    fn write_all<'a>(&'a self, changes: &'a [(Vec<u8>, Option<Vec<u8>>)], reign: u64) -> Fallible<'a, ()>;
+}
+
+/// The local shard.
+pub(crate) trait LocalShard {
+    fn health(&self) -> &Rc<Health>;
+    fn wall_ns(&self) -> u64;
+    fn is_silent(&self, node: NodeId) -> bool;
+    fn is_forgetful(&self) -> bool;
+    fn member_state(&self, id: PartitionId, generation: Generation) -> Option<MemberState>;
+    fn feed_state(&self, request: &AskFeed) -> Result<FeedState, ReadError>;
+    fn make_member<'a>(
+        &'a self,
+        id: PartitionId,
+        row: &'a [u8],
+        new: Member,
+    ) -> Fallible<'a, (), CreateError>;
+    fn drop_partition(&self, id: PartitionId, generation: Generation) -> Fallible<'_, (), CreateError>;
+    fn renew_settings<'a>(&'a self, order: &'a RenewSettings) -> Fallible<'a, ()>;
+    fn renew_duties<'a>(&'a self, order: &'a RenewDuties<'a>) -> Fallible<'a, ()>;
+    fn split_partition<'a>(&'a self, order: &'a SplitPartition) -> Fallible<'a, Parted, Unfinished>;
+    fn reconfigure(&self, order: &Order) -> Result<(), Unfinished>;
+}
+
+trait Executor {
+    fn spawn(&self, task: BoxFuture<'static, ()>);
+    fn sleep(&self, duration: Duration) -> BoxFuture<'_, ()>;
+    fn now_ns(&self) -> u64;
+    fn wall_ns(&self) -> u64;
+    fn random(&self) -> u64;
+    fn errs(&self, mutant: Mistake) -> bool;
+}
+
+impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
+    fn row(&self) -> &PartitionRow {
+        self.row()
+    }
+
+    fn reign(&self) -> Option<u64> {
+        self.reign()
+    }
+
+    fn redirect(&self) -> Redirect {
+        self.redirect()
+    }
+
+    fn applied(&self) -> Slot {
+        self.applied()
+    }
+
+    fn reads_duties(&self) -> bool {
+        self.changelog().reads_duties()
+    }
+
+    fn reads_splits(&self) -> bool {
+        self.splitter().reads_splits()
+    }
+
+    fn until_leading(&self, leads: bool) -> BoxFuture<'_, bool> {
+        Box::pin(self.until_leading(leads))
+    }
+
+    fn get<'a>(&'a self, key: &'a [u8]) -> Fallible<'a, Option<Rc<[u8]>>, ReadError> {
+        Box::pin(self.get(key))
+    }
+
+    fn range<'a>(&'a self, request: RangeRequest<'a>) -> Fallible<'a, Page, ReadError> {
+        Box::pin(self.range(request))
+    }
+
+    fn write<'a>(&'a self, key: &'a [u8], change: Change<'a>, terms: Terms<'a>) -> Fallible<'a, Outcome> {
+        Box::pin(self.write(key, change, terms))
+    }
+
+    fn write_all<'a>(&'a self, changes: &'a [(Vec<u8>, Option<Vec<u8>>)], reign: u64) -> Fallible<'a, ()> {
+        Box::pin(self.write_all(changes, reign))
+    }
+}
+
+pub(crate) struct Local<D: Disk, R: Runtime> {
+    pub shard: Rc<Shard<D, R>>,
+    pub succession: Rc<Succession<D, R>>,
+}
+
+impl<D: Disk, R: Runtime> LocalShard for Local<D, R> {
+    fn health(&self) -> &Rc<Health> {
+        self.shard.health()
+    }
+
+    fn wall_ns(&self) -> u64 {
+        self.shard.wall_ns()
+    }
+
+    fn is_silent(&self, node: NodeId) -> bool {
+        self.shard.is_silent(node)
+    }
+
+    fn is_forgetful(&self) -> bool {
+        self.shard.is_forgetful()
+    }
+
+    fn member_state(&self, id: PartitionId, generation: Generation) -> Option<MemberState> {
+        orders::member_state(&self.shard, id, generation)
+    }
+
+    fn feed_state(&self, request: &AskFeed) -> Result<FeedState, ReadError> {
+        orders::feed_state(&self.shard, request)
+    }
+
+    fn make_member<'a>(
+        &'a self,
+        id: PartitionId,
+        row: &'a [u8],
+        new: Member,
+    ) -> Fallible<'a, (), CreateError> {
+        Box::pin(orders::make_member(&self.shard, id, row, new))
+    }
+
+    fn drop_partition(&self, id: PartitionId, generation: Generation) -> Fallible<'_, (), CreateError> {
+        Box::pin(self.shard.drop_partition(id, generation, None))
+    }
+
+    fn renew_settings<'a>(&'a self, order: &'a RenewSettings) -> Fallible<'a, ()> {
+        Box::pin(orders::renew_settings(&self.shard, order, LEADER_PATIENCE))
+    }
+
+    fn renew_duties<'a>(&'a self, order: &'a RenewDuties<'a>) -> Fallible<'a, ()> {
+        Box::pin(orders::renew_duties(&self.shard, order, LEADER_PATIENCE))
+    }
+
+    fn split_partition<'a>(&'a self, order: &'a SplitPartition) -> Fallible<'a, Parted, Unfinished> {
+        Box::pin(orders::split_partition(&self.shard, order, LEADER_PATIENCE))
+    }
+
+    fn reconfigure(&self, order: &Order) -> Result<(), Unfinished> {
+        match order {
+            Order::Replace(order) => self.succession.replace(order),
+            Order::Grow(order) => self.succession.grow(order),
+            Order::Lead(order) => self.succession.pass_lead(order),
+        }
+    }
+}
+
+struct Erased<R>(R);
+
+impl<R: Runtime> Executor for Erased<R> {
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        self.0.spawn(task);
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.sleep(duration))
+    }
+
+    fn now_ns(&self) -> u64 {
+        self.0.now_ns()
+    }
+
+    fn wall_ns(&self) -> u64 {
+        self.0.wall_ns()
+    }
+
+    fn random(&self) -> u64 {
+        self.0.random()
+    }
+
+    fn errs(&self, mutant: Mistake) -> bool {
+        self.0.errs(mutant)
+    }
+}
+
+/// Any [`Runtime`].
+#[derive(Clone)]
+pub(crate) struct DynRuntime(Rc<dyn Executor>);
+
+impl DynRuntime {
+    pub fn new(runtime: impl Runtime) -> DynRuntime {
+        DynRuntime(Rc::new(Erased(runtime)))
+    }
+}
+
+impl Runtime for DynRuntime {
+    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        self.0.spawn(Box::pin(task));
+    }
+
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
+        self.0.sleep(duration)
+    }
+
+    fn now_ns(&self) -> u64 {
+        self.0.now_ns()
+    }
+
+    fn wall_ns(&self) -> u64 {
+        self.0.wall_ns()
+    }
+
+    fn random(&self) -> u64 {
+        self.0.random()
+    }
+
+    fn errs(&self, mutant: Mistake) -> bool {
+        self.0.errs(mutant)
+    }
+}

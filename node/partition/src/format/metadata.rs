@@ -1,0 +1,46 @@
+//! The replicated state of a partition besides its items, as stored with checkpoints and sent with snapshots.
+
+use super::bytes::{Reader, Writer};
+use super::features::Kept;
+use super::membership::Membership;
+use crate::sessions::Sessions;
+use crate::settings;
+use evenkeel_model::catalogue::PartitionSettings;
+use std::rc::Rc;
+
+/// The state as of one applied entry. Consensus tracks the membership, which is stored in front of it.
+#[derive(Default)]
+pub(crate) struct Metadata {
+    pub sessions: Sessions,
+    pub settings: PartitionSettings,
+    pub kept: Kept,
+}
+
+impl Metadata {
+    /// The same without the outcomes of writes, which log replicas do not have.
+    pub fn without_sessions(&self) -> Metadata {
+        Metadata { sessions: Sessions::default(), settings: self.settings, kept: self.kept.clone() }
+    }
+
+    pub fn encode(&self, membership: &Membership) -> Rc<[u8]> {
+        let mut to = Writer::default();
+        membership.write(&mut to);
+        self.sessions.write(&mut to);
+        to.u8(settings::VERSION);
+        settings::write(&self.settings, &mut to);
+        self.kept.write(&mut to);
+        Rc::from(&to.bytes[..])
+    }
+
+    /// Earlier releases stored no settings.
+    pub fn decode(state: &[u8]) -> Option<(Membership, Metadata)> {
+        let mut from = Reader::new(state);
+        let (membership, sessions) = (Membership::read(&mut from)?, Sessions::read(&mut from)?);
+        let settings = match from.u8() {
+            None => PartitionSettings::default(),
+            Some(settings::VERSION) => settings::read(&mut from)?,
+            Some(_) => return None,
+        };
+        Some((membership, Metadata { sessions, settings, kept: Kept::read(&mut from)? }))
+    }
+}

@@ -1,0 +1,274 @@
+//! The other cores that share groups with this one: lease heartbeats, failure detection and the stale-disk check.
+//!
+//! Peers are numbered in the order in which groups first name them.
+
+use super::CoreConfig;
+use super::timers::Timers;
+use crate::hub::clocks::Clocks;
+use crate::hub::failure_detector::Pulses;
+use crate::hub::roster::Roster;
+use crate::hub::witness::{LogWord, Witness};
+use crate::message::{CoreMessage, GroupMessage};
+use crate::mistakes;
+use evenkeel_host::Runtime;
+use evenkeel_model::{NodeId, Place};
+use evenkeel_paxos::{Grant, Support, Supports, Time};
+use evenkeel_storage::LogEnd;
+use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+pub(crate) struct Peers<R> {
+    runtime: R,
+    config: CoreConfig,
+    timers: Rc<Timers>,
+    roster: Rc<RefCell<Roster>>,
+    cores: RefCell<Vec<Neighbour>>,
+    supports: RefCell<Supports>,
+    support_due: Cell<Time>,
+    clocks: Clocks,
+    pauses: Cell<u64>,
+    /// Before this time a lease granted before the restart may still hold.
+    pub votes_from: Time,
+    pub witness: RefCell<Witness>,
+    pub pulses: RefCell<Pulses>,
+}
+
+/// Another core.
+struct Neighbour {
+    place: Place,
+    /// When it was heard of first.
+    since: Time,
+    /// Whether support given and support received were live at the last check.
+    live: (bool, bool),
+}
+
+impl<R: Runtime> Peers<R> {
+    /// `life` counts the core's starts from 1; `unclean` if it may have granted a lease before.
+    pub fn new(
+        runtime: R,
+        config: CoreConfig,
+        (timers, roster): (Rc<Timers>, Rc<RefCell<Roster>>),
+        (life, unclean): (u32, bool),
+        witness: Witness,
+    ) -> Peers<R> {
+        let clocks = runtime.clocks();
+        let now = Time(clocks.0);
+        let votes_from = now.after(if unclean { Supports::restart_wait_ns(&config.support) } else { 0 });
+        Peers {
+            cores: RefCell::default(),
+            supports: RefCell::new(Supports::new(config.support.clone(), life, 0, votes_from)),
+            support_due: Cell::new(now),
+            clocks: Clocks::new(clocks),
+            pauses: Cell::new(0),
+            witness: RefCell::new(witness),
+            pulses: RefCell::new(Pulses::new(now, config.support.period_ns)),
+            votes_from,
+            runtime,
+            config,
+            timers,
+            roster,
+        }
+    }
+
+    fn now(&self) -> Time {
+        Time(self.runtime.now_ns())
+    }
+
+    /// The leases granted to peers and received from them.
+    pub fn supports(&self) -> Ref<'_, Supports> {
+        self.supports.borrow()
+    }
+
+    /// When the next heartbeat is due, if there are peers.
+    pub fn support_due(&self) -> Option<Time> {
+        (!self.cores.borrow().is_empty()).then(|| self.support_due.get())
+    }
+
+    /// How often the lease clock has missed time.
+    pub fn pause_count(&self) -> u64 {
+        self.pauses.get()
+    }
+
+    /// The time, for a caller that relies on a lease. If the clock has missed time, all leases are void and every core
+    /// is asked for support again, once for all groups.
+    pub fn now_for_lease(&self) -> Time {
+        let clocks = self.runtime.clocks();
+        let now = Time(clocks.0);
+        if !self.clocks.agree(clocks) && !self.runtime.errs(mistakes::PAUSE_UNNOTICED) {
+            self.pauses.set(self.pauses.get() + 1);
+            self.supports.borrow_mut().doubt(now);
+            self.support_due.set(now);
+            self.timers.look_by(now);
+        }
+        now
+    }
+
+    /// One responsive core on each of up to `count_max` other nodes.
+    pub fn live_peers(&self, count_max: usize) -> Vec<Place> {
+        let (now, cores, supports) = (self.now(), self.cores.borrow(), self.supports.borrow());
+        let mut nodes = BTreeSet::from([self.config.place.node]);
+        let live = cores.iter().enumerate().filter(|(at, core)| core.live.1 || supports.given(*at).live(now));
+        live.map(|(_, core)| core.place).filter(|place| nodes.insert(place.node)).take(count_max).collect()
+    }
+
+    /// The number of a core; nothing for this one.
+    pub fn core(&self, place: Place) -> Option<usize> {
+        if place == self.config.place {
+            return None;
+        }
+        let mut cores = self.cores.borrow_mut();
+        let known = cores.iter().position(|core| core.place == place);
+        Some(known.unwrap_or_else(|| {
+            let since = self.now();
+            cores.push(Neighbour { place, since, live: (false, false) });
+            self.support_due.set(since);
+            self.timers.look_by(since);
+            self.witness.borrow_mut().meet(place);
+            self.pulses.borrow_mut().meet(since);
+            self.roster.borrow_mut().meet();
+            let number = self.supports.borrow_mut().add_peer();
+            assert_eq!(number + 1, cores.len(), "all tables number peers alike");
+            number
+        }))
+    }
+
+    /// Whether no core of a node has asked for support for the length of a lease. Nothing is known of a node that
+    /// shares no group with this core.
+    pub fn is_silent(&self, node: NodeId) -> bool {
+        let (now, lease_ns) = (self.now(), self.config.support.lease_ns);
+        let (cores, supports) = (self.cores.borrow(), self.supports.borrow());
+        let silent =
+            |(at, core): (usize, &Neighbour)| now >= supports.given(at).until.max(core.since.after(lease_ns));
+        let mut of_node = cores.iter().enumerate().filter(|(_, core)| core.place.node == node).map(silent);
+        of_node.next().is_some_and(|first| first && of_node.all(|other| other))
+    }
+
+    /// Whether all known cores of a node ask for support, and one is known.
+    pub fn hears(&self, node: NodeId) -> bool {
+        let (now, cores, supports) = (self.now(), self.cores.borrow(), self.supports.borrow());
+        let of_node = cores.iter().enumerate().filter(|(_, core)| core.place.node == node);
+        let mut heard = of_node.map(|(at, _)| supports.given(at).live(now));
+        heard.next().is_some_and(|first| first && heard.all(|other| other))
+    }
+
+    /// Takes a support message in; yields the core if support began with it.
+    pub fn supported(&self, from: Place, support: &Support) -> Option<usize> {
+        let core = self.core(from)?;
+        let now = self.now();
+        let began = self.supports.borrow_mut().receive(now, core, support);
+        if support.wish.is_some() && self.supports.borrow().received(core).live(now) {
+            self.pulses.borrow_mut().hear(core, now);
+        }
+        if support.wish.is_some() && support.answer.is_none() {
+            self.answer_at_once(now, core, from);
+        }
+        began.then(|| {
+            self.timers.retry_elections();
+            core
+        })
+    }
+
+    /// Answers a request for support before the next message is due. The answer contains no request, so nobody answers
+    /// it.
+    fn answer_at_once(&self, now: Time, core: usize, to: Place) {
+        if self.witness.borrow().lets_speak_to(core) {
+            let support = self.supports.borrow_mut().message(now, core, false);
+            self.config.outbox.send(to, CoreMessage::Support { support, chosen: Vec::new() });
+        }
+    }
+
+    /// The cores with which support has lapsed since this was last asked.
+    pub fn lapsed(&self) -> Vec<usize> {
+        let (now, supports) = (self.now(), self.supports.borrow());
+        let live = |grant: Grant| grant.live(now);
+        let mut lapsed = Vec::new();
+        for (at, core) in self.cores.borrow_mut().iter_mut().enumerate() {
+            let before =
+                std::mem::replace(&mut core.live, (live(supports.given(at)), live(supports.received(at))));
+            if before.0 && !core.live.0 || before.1 && !core.live.1 {
+                lapsed.push(at);
+            }
+        }
+        lapsed
+    }
+
+    /// Sends support to every core if that is due, and returns whether it was. `chosen` yields the messages that travel
+    /// with it to a core.
+    pub fn send_support(
+        &self,
+        log_moves: impl FnOnce() -> bool,
+        chosen: impl Fn(usize) -> Vec<GroupMessage>,
+    ) -> bool {
+        let now = self.now();
+        if now < self.support_due.get() {
+            return false;
+        }
+        let now = self.now_for_lease();
+        self.support_due.set(now.after(self.config.support.period_ns));
+        let log_moves = log_moves();
+        let places: Vec<Place> = self.cores.borrow().iter().map(|core| core.place).collect();
+        for (core, place) in places.into_iter().enumerate() {
+            if !self.witness.borrow().lets_speak_to(core) {
+                continue;
+            }
+            let support = self.supports.borrow_mut().message(now, core, log_moves);
+            self.config.outbox.send(place, CoreMessage::Support { support, chosen: chosen(core) });
+        }
+        true
+    }
+
+    /// Sends a group's message to a core, if that core has confirmed that the log here is complete. If it has not been
+    /// asked yet, it is asked now.
+    pub fn say(&self, core: Option<usize>, to: Place, message: GroupMessage) {
+        let core = core.filter(|&core| !self.witness.borrow().lets_speak_to(core));
+        let Some(core) = core else { return self.config.outbox.send(to, CoreMessage::Group(message)) };
+        self.speak_of_logs(core, to, None);
+    }
+
+    /// Sends a core the entries that another one was sent last, if they are what it is to get ([`crate::Outbox::repeat`]).
+    pub fn repeat(&self, core: Option<usize>, to: Place, outline: &GroupMessage) -> bool {
+        let lets_speak = core.is_none_or(|core| self.witness.borrow().lets_speak_to(core));
+        lets_speak && self.config.outbox.repeat(to, outline)
+    }
+
+    /// Sends all cores what is due about logs; `end` is how far the one here has come.
+    pub fn compare_logs(&self, end: Option<LogEnd>) {
+        let places: Vec<Place> = self.cores.borrow().iter().map(|core| core.place).collect();
+        places.into_iter().enumerate().for_each(|(core, place)| self.speak_of_logs(core, place, end));
+    }
+
+    fn speak_of_logs(&self, core: usize, to: Place, end: Option<LogEnd>) {
+        let word = self.witness.borrow_mut().word(core, self.now(), end);
+        word.into_iter().for_each(|word| self.config.outbox.send(to, CoreMessage::Log(word)));
+    }
+
+    /// Takes in what a core says about logs; `holds` tells whether the log here has come so far.
+    pub fn hear_of_log(&self, from: Place, word: LogWord, holds: impl Fn(LogEnd) -> bool) {
+        let Some(core) = self.core(from) else { return };
+        let mut witness = self.witness.borrow_mut();
+        let reply = match word {
+            LogWord::Question { run } => Some(witness.answer(core, run)),
+            LogWord::Report(end) => witness.note(core, end, self.now()),
+            LogWord::Answer { run, known } => {
+                let is_held = known.is_none_or(holds);
+                if witness.compare(core, run, is_held) {
+                    // What could not be said before is said now.
+                    self.support_due.set(self.now());
+                    self.timers.look_by(self.now());
+                }
+                None
+            }
+        };
+        reply.into_iter().for_each(|reply| self.config.outbox.send(from, CoreMessage::Log(reply)));
+    }
+
+    /// Whether another core, or this one, works so badly that others should do its work.
+    pub fn is_sick(&self, core: Option<usize>) -> bool {
+        self.pulses.borrow().is_sick(core, self.now())
+    }
+
+    pub fn is_steady(&self, place: Place) -> bool {
+        self.core(place).is_none_or(|core| self.pulses.borrow().is_steady(core, self.now()))
+    }
+}

@@ -1,0 +1,35 @@
+//! Stretches of time in which a member leads without a break.
+
+use evenkeel_model::Slot;
+use std::cell::Cell;
+
+#[derive(Default)]
+pub(super) struct Reign {
+    leads: Cell<bool>,
+    number: Cell<u64>,
+    ended_at: Cell<Slot>,
+}
+
+impl Reign {
+    pub(crate) fn leads(&self) -> bool {
+        self.leads.get()
+    }
+
+    /// Counts how often leadership was lost.
+    pub(crate) fn number(&self) -> u64 {
+        self.number.get()
+    }
+
+    /// Takes note of whether the member leads now.
+    pub(crate) fn change(&self, leads: bool, applied: Slot) {
+        if self.leads.replace(leads) && !leads {
+            self.number.set(self.number.get() + 1);
+            self.ended_at.set(applied);
+        }
+    }
+
+    /// The slot applied when leadership was lost, if `reign` was the last one.
+    pub(super) fn end_of(&self, reign: u64) -> Option<Slot> {
+        (self.number() == reign + 1).then(|| self.ended_at.get())
+    }
+}

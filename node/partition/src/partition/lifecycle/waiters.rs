@@ -1,0 +1,60 @@
+//! Tasks that wait for something to happen to a member.
+
+use evenkeel_model::Slot;
+use std::cell::RefCell;
+use std::task::Waker;
+
+#[derive(Default)]
+pub(super) struct Waiters {
+    /// Writes that wait for their slots to be chosen.
+    writes: RefCell<Vec<(Slot, Waker)>>,
+    /// Tasks that wait for the lease, for a leader, or for any step of consensus.
+    readers: RefCell<Vec<Waker>>,
+    /// Tasks that wait for any change.
+    watchers: RefCell<Vec<Waker>>,
+}
+
+impl Waiters {
+    pub(super) fn await_slot(&self, slot: Slot, waker: &Waker) {
+        self.writes.borrow_mut().push((slot, waker.clone()));
+    }
+
+    pub(crate) fn await_leader(&self, waker: &Waker) {
+        self.readers.borrow_mut().push(waker.clone());
+    }
+
+    pub(crate) fn await_change(&self, waker: &Waker) {
+        let mut watchers = self.watchers.borrow_mut();
+        // A task that does several things at once asks again each time it is polled, and that may be long before a
+        // change.
+        if watchers.last().is_none_or(|last| !last.will_wake(waker)) {
+            watchers.push(waker.clone());
+        }
+    }
+
+    /// The log is applied up to a slot.
+    pub(crate) fn applied(&self, slot: Slot) {
+        self.changed();
+        self.writes.borrow_mut().retain(|(waits_for, waker)| {
+            let over = *waits_for <= slot;
+            if over {
+                waker.wake_by_ref();
+            }
+            !over
+        });
+    }
+
+    fn changed(&self) {
+        self.watchers.borrow_mut().drain(..).for_each(Waker::wake);
+    }
+
+    pub(crate) fn wake_readers(&self) {
+        self.readers.borrow_mut().drain(..).for_each(Waker::wake);
+    }
+
+    pub(super) fn wake_all(&self) {
+        self.changed();
+        self.writes.borrow_mut().drain(..).for_each(|(_, waker)| waker.wake());
+        self.wake_readers();
+    }
+}

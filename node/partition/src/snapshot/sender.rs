@@ -1,0 +1,237 @@
+//! The sending side of a snapshot transfer.
+//!
+//! The sender pins its state, and the receiver (`snapshot/receiver.rs`) requests it piece by piece. A request for piece `n`
+//! acknowledges all earlier pieces. If the receiver has announced a window, the sender reads ahead and keeps that many
+//! bytes in flight. Entries applied after the snapshot go into a [backlog](crate::replication::backlog).
+
+use crate::message::{Body, Piece, SnapshotEnd};
+use crate::mistakes;
+use crate::partition::{Partition, component};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::Slot;
+use evenkeel_paxos::{Anchor, MemberId, MemberKind};
+use evenkeel_storage::{Operation, Page, Pinned};
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Weak;
+use std::time::Duration;
+
+/// A request with this base announces the receiver's window: its `number` is a size in bytes. Senders that do not read
+/// ahead ignore it, as a request for an unknown snapshot.
+pub(crate) const WINDOW_ANNOUNCEMENT: Slot = Slot(u64::MAX);
+/// Most pieces in flight per transfer.
+pub(crate) const WINDOW_PIECES_MAX: usize = 16;
+/// A snapshot stays pinned this long after the last request.
+const PIN_TIMEOUT_NS: u64 = 30_000_000_000;
+/// After this long without a request, a pin gives way to another receiver's.
+const PIN_IDLE_NS: u64 = 5_000_000_000;
+/// Interval between checks of the timeout.
+const PIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A request for a new snapshot counts as a duplicate while the current one is younger than this.
+const PIN_FRESH_NS: u64 = 2_000_000_000;
+/// Most snapshots of one partition that are pinned at a time.
+const PINS_MAX: usize = 2;
+/// Minimum time before a piece is sent again. It doubles with each retransmission, because the link may just be slow.
+const RESEND_NS: u64 = 200_000_000;
+
+/// The snapshots that a replica is sending.
+pub(crate) type Pins<D, R> = RefCell<Vec<Pin<D, R>>>;
+
+/// One outgoing snapshot.
+pub(crate) struct Pin<D: Disk, R: Runtime> {
+    to: MemberId,
+    base: Anchor,
+    /// `None` once the last piece has been read.
+    pinned: Option<Pinned<D, R>>,
+    end: SnapshotEnd,
+    /// With `to`, this identifies the pin to its tasks.
+    created_ns: u64,
+    requested_ns: u64,
+    /// The piece that the receiver needs next.
+    requested: u64,
+    /// The pieces from `requested` on that have been sent.
+    in_flight: VecDeque<Sent>,
+    window_bytes: u64,
+    /// The key at which the next piece starts.
+    lower: Vec<u8>,
+    is_reading: bool,
+}
+
+/// An unacknowledged piece.
+struct Sent {
+    piece: Piece,
+    bytes: u64,
+    sent_ns: u64,
+    resend_after_ns: u64,
+}
+
+impl<D: Disk, R: Runtime> Pin<D, R> {
+    fn may_read(&self) -> bool {
+        let bytes: u64 = self.in_flight.iter().map(|sent| sent.bytes).sum();
+        let is_open = bytes < self.window_bytes && self.in_flight.len() < WINDOW_PIECES_MAX;
+        self.pinned.is_some() && (self.in_flight.is_empty() || is_open)
+    }
+
+    /// Releases the pieces before `number` and returns their size.
+    fn acknowledge(&mut self, number: u64) -> u64 {
+        let mut bytes = 0;
+        while let Some(sent) = self.in_flight.pop_front_if(|sent| sent.piece.number < number) {
+            assert_eq!(sent.piece.number, self.requested, "pieces in flight are consecutive");
+            (self.requested, bytes) = (self.requested + 1, bytes + sent.bytes);
+        }
+        bytes
+    }
+
+    /// The oldest unacknowledged piece, if it is overdue.
+    fn retransmission(&mut self, now_ns: u64) -> Option<Piece> {
+        let sent = self.in_flight.front_mut().filter(|sent| now_ns >= sent.sent_ns + sent.resend_after_ns)?;
+        (sent.sent_ns, sent.resend_after_ns) = (now_ns, 2 * sent.resend_after_ns);
+        Some(sent.piece.clone())
+    }
+
+    /// Makes the next piece from a page of items.
+    fn next_piece(&mut self, page: Page, now_ns: u64) -> Piece {
+        let bytes = page.items.iter().map(|(key, image)| (key.len() + image.len()) as u64).sum();
+        if let Some((key, _)) = page.items.last() {
+            self.lower = [key, &[0][..]].concat();
+        }
+        let last = self.pinned.take_if(|_| !page.more).map(|_| self.end.clone());
+        let items = page.items.into_iter().map(|(key, image)| Operation::Put { key, image }).collect();
+        let number = self.requested + self.in_flight.len() as u64;
+        let piece = Piece { base: self.base, number, items, last };
+        self.in_flight.push_back(Sent {
+            piece: piece.clone(),
+            bytes,
+            sent_ns: now_ns,
+            resend_after_ns: RESEND_NS,
+        });
+        piece
+    }
+}
+
+component! {
+    /// Sends snapshots to other replicas.
+    pub(crate) struct SnapshotSender { pins: Pins<D, R> }
+}
+
+impl<D: Disk, R: Runtime> SnapshotSender<'_, D, R> {
+    /// Handles a request for a piece, or a window announcement.
+    pub(crate) fn send_piece(self, to: MemberId, base: Option<Slot>, number: u64) {
+        let now_ns = self.hub().runtime.now_ns();
+        if base.is_none() {
+            self.pin_for(to, now_ns);
+        }
+        let mut pins = self.pins.borrow_mut();
+        let Some(pin) = pins.iter_mut().find(|pin| pin.to == to) else { return };
+        if base == Some(WINDOW_ANNOUNCEMENT) {
+            pin.window_bytes = number;
+        } else if base.is_some_and(|slot| slot != pin.base.slot) || number < pin.requested {
+            return;
+        } else if number > pin.requested {
+            let bytes = pin.acknowledge(number);
+            self.partition
+                .catch_up()
+                .with_backlog(to, |backlog| backlog.acknowledge_pieces(pin.base, bytes, now_ns));
+        } else if let Some(piece) = pin.retransmission(now_ns) {
+            self.partition.replication().send_body(&self.partition.group.borrow(), to, Body::Piece(piece));
+        }
+        pin.requested_ns = now_ns;
+        self.read_ahead(pin);
+    }
+
+    /// Whether a snapshot is being sent to a member.
+    pub(crate) fn is_pinned_for(self, to: MemberId) -> bool {
+        self.pins.borrow().iter().any(|pin| pin.to == to)
+    }
+
+    /// Starts reading the next piece if the window is open.
+    fn read_ahead(self, pin: &mut Pin<D, R>) {
+        if !pin.may_read() || std::mem::replace(&mut pin.is_reading, true) {
+            return;
+        }
+        let (this, hub, id) = (self.partition.weak(), self.hub().clone(), (pin.to, pin.created_ns));
+        self.partition.spawn(async move {
+            hub.pace.turn(&hub.runtime).await;
+            // A task that still waits when its core ends is never dropped, and would keep the shard's files open.
+            if let Some(this) = this.upgrade() {
+                this.sender().read_piece(id).await;
+            }
+        });
+    }
+
+    /// Reads the next piece of a snapshot and sends it.
+    async fn read_piece(self, id: (MemberId, u64)) -> Option<()> {
+        let (pinned, lower) = {
+            let pins = self.pins.borrow();
+            let pin = pins.iter().find(|pin| (pin.to, pin.created_ns) == id)?;
+            (pin.pinned.clone()?, pin.lower.clone())
+        };
+        let page = pinned.items_from(&lower, self.hub().config.piece_bytes).await;
+        let mut pins = self.pins.borrow_mut();
+        let pin = pins.iter_mut().find(|pin| (pin.to, pin.created_ns) == id)?;
+        pin.is_reading = false;
+        // The receiver's next request retries a failed read.
+        let piece = pin.next_piece(page.ok()?, self.hub().runtime.now_ns());
+        if piece.last.is_some() {
+            self.partition.catch_up().with_backlog(pin.to, |backlog| backlog.finish_snapshot());
+        }
+        self.partition.replication().send_body(&self.partition.group.borrow(), pin.to, Body::Piece(piece));
+        self.read_ahead(pin);
+        Some(())
+    }
+
+    /// Pins the current state for a receiver that starts a transfer, unless its request is a duplicate.
+    fn pin_for(self, to: MemberId, now_ns: u64) {
+        let is_fresh = |pin: &Pin<D, R>| {
+            let is_starting = pin.is_reading && pin.requested == 0;
+            is_starting || pin.pinned.is_some() && now_ns < pin.created_ns + PIN_FRESH_NS
+        };
+        let (mut pins, group) = (self.pins.borrow_mut(), self.partition.group.borrow());
+        pins.retain(|pin| pin.to != to || is_fresh(pin));
+        if pins.len() >= PINS_MAX {
+            pins.retain(|pin| now_ns < pin.requested_ns + PIN_IDLE_NS);
+        }
+        let base = group.replica.chosen();
+        // A replica that is under repair itself applies nothing, so its state may be older than `base`.
+        let has_state =
+            group.replica.member().kind == MemberKind::Storage && self.partition.applied() == base.slot;
+        if !has_state || pins.len() >= PINS_MAX || pins.iter().any(|pin| pin.to == to) {
+            return;
+        }
+        let Ok(pinned) = self.engine().pin(self.id()) else { return };
+        let state = group.state(!self.errs(mistakes::TOKENS_LOST_IN_SNAPSHOT));
+        pins.push(Pin {
+            to,
+            base,
+            pinned: Some(pinned),
+            end: SnapshotEnd { timestamp: self.partition.last_timestamp(), state },
+            created_ns: now_ns,
+            requested_ns: now_ns,
+            requested: 0,
+            in_flight: VecDeque::new(),
+            window_bytes: 0,
+            lower: Vec::new(),
+            is_reading: false,
+        });
+        let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
+        self.hub().runtime.spawn(expire_pin(this, runtime, (to, now_ns)));
+        self.partition.catch_up().start_backlog(&group, to);
+    }
+}
+
+/// Releases a snapshot once its receiver has stopped requesting pieces.
+async fn expire_pin<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R, id: (MemberId, u64)) {
+    loop {
+        runtime.sleep(PIN_CHECK_INTERVAL).await;
+        let Some(this) = partition.upgrade() else { return };
+        let mut pins = this.sender().pins.borrow_mut();
+        let Some(at) = pins.iter().position(|pin| (pin.to, pin.created_ns) == id) else { return };
+        // A pin blocks the reuse of freed pages, and a receiver that needs no more than its first piece has little to lose.
+        let is_cheap = pins[at].requested == 0 || this.engine.is_disk_full();
+        let timeout_ns = if is_cheap { PIN_IDLE_NS } else { PIN_TIMEOUT_NS };
+        if runtime.now_ns() >= pins[at].requested_ns + timeout_ns {
+            pins.remove(at);
+            return;
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! Archives as a whole, in memory.
+
+mod collector;
+mod cores;
+mod reading;

@@ -1,0 +1,299 @@
+//! Cores that keep an archive, in one process, with a store that fails half of the calls.
+
+mod restore_points;
+mod world;
+
+use evenkeel_archive::names::{Folder, GapName, gaps, parent_in};
+use evenkeel_archive::{Unfinished, Until};
+use evenkeel_host::memory::{StoreFaults, seeds};
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{Generation, ItemView, MemberKind, PartitionId, Seat, Source, TableId, encode_item};
+use evenkeel_wire::message::ArchiveUpTo;
+use std::rc::Rc;
+use world::*;
+
+#[test]
+fn a_partition_that_is_split_before_anything_was_sent_is_whole_in_the_archive() {
+    for seed in seeds(6) {
+        let world = World::new(seed);
+        world.set_away();
+        world.write_all("of the whole");
+        world.split(20, [11, 12]);
+        world.split(25, [13, 14]);
+        world.write(30, "of the last half");
+        world.pass(seed as u32 * SECOND);
+        world.fail_half();
+        world.until_archived();
+        let parents: Vec<_> = world.store.names().iter().filter_map(|name| parent_in(name)).collect();
+        assert_eq!(parents, [ID, ID, PartitionId(12), PartitionId(12)]);
+        assert_eq!(world.gap_count(), 0, "seed={seed}");
+    }
+}
+
+#[test]
+fn what_no_core_had_sent_is_sent_after_all_of_them_have_restarted() {
+    for seed in seeds(6) {
+        let mut world = World::new(seed);
+        world.set_away();
+        world.write_all("before");
+        if seed % 2 == 0 {
+            world.split(20, [11, 12]);
+        }
+        world.pass(SECOND);
+        (0..3).for_each(|core| world.crash(core));
+        world.fail_half();
+        (0..3).for_each(|core| world.start(core));
+        world.until_archived();
+        assert_eq!(world.gap_count(), 0, "seed={seed}");
+    }
+}
+
+#[test]
+fn another_leader_goes_on_where_the_last_one_has_stopped_sending() {
+    for seed in seeds(12) {
+        let mut world = World::new(seed);
+        for round in 0..4 {
+            world.write_all(&format!("round {round}"));
+            // Before an object is stored, while that is being done, or after it.
+            world.pass(SECOND * (seed as u32 % 6));
+            let (leader, _) = world.owner(11);
+            world.crash(leader);
+            world.write(11, "without it");
+            world.start(leader);
+        }
+        world.until_archived();
+        assert_eq!(world.gap_count(), 0, "seed={seed}");
+    }
+}
+
+#[test]
+fn a_member_that_got_a_copy_of_the_content_goes_on_behind_it() {
+    let mut world = World::new(1);
+    let (leader, _) = world.owner(11);
+    let (behind, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    world.write_all("early");
+    world.crash(behind);
+    (0..5).for_each(|round| world.write_all(&format!("round {round}")));
+    world.start(behind);
+    let applied = |world: &World, core: usize| world.core(core).engine.applied(ID);
+    world.until("that it catches up", |world| applied(world, behind) == applied(world, leader));
+    // Its own log has a gap, and it has to lead.
+    world.crash(leader);
+    world.write(11, "late");
+    world.crash(other);
+    world.start(leader);
+    world.write_all("later");
+    world.start(other);
+    world.until_archived();
+}
+
+#[test]
+fn a_member_that_has_only_the_log_sends_nothing() {
+    let mut world = World::new(1);
+    world.write_all("early");
+    let (leader, partition) = world.owner(11);
+    let gone = (leader + 1) % 3;
+    world.crash(gone);
+    world.start(3);
+    let member = world.run(partition.membership().reserve_number()).unwrap();
+    let add = Seat { member, kind: MemberKind::Log, place: place(3) };
+    world.create(3, add);
+    partition.membership().swap(seat(gone).member, add).unwrap();
+    world.until("that it comes in", |_| partition.redirect().members.seats().any(|seat| seat == add));
+    world.write_all("late");
+    world.until_archived();
+    assert_eq!((world.core(3).archiver.counts().objects.get(), world.gap_count()), (0, 0));
+}
+
+#[test]
+fn what_a_member_knew_that_was_replaced_is_not_lost() {
+    let mut world = World::new(3);
+    world.set_away();
+    world.write_all("early");
+    world.start(3);
+    let (leader, partition) = world.owner(11);
+    let gone = (leader + 1) % 3;
+    let member = world.run(partition.membership().reserve_number()).unwrap();
+    let add = Seat { member, kind: MemberKind::Storage, place: place(3) };
+    world.create(3, add);
+    partition.membership().swap(seat(gone).member, add).unwrap();
+    world.until("that it comes in", |_| partition.redirect().members.seats().any(|seat| seat == add));
+    world.run(world.core(gone).shard.drop_partition(ID, GENERATION, Some(seat(gone).member))).unwrap();
+    drop(partition);
+    // Only the dropped one and the new one are there when the store is.
+    world.crash(leader);
+    world.fail_half();
+    world.write_all("late");
+    world.start(leader);
+    world.until_archived();
+}
+
+#[test]
+fn every_partition_can_be_had_as_of_a_second_even_if_nobody_writes_to_it() {
+    let world = World::new(2);
+    world.write(11, "left");
+    world.split(20, [11, 12]);
+    world.pass(5 * SECOND);
+    let now = world.now();
+    for key in [11, 30] {
+        world.archive_up_to(key, now);
+        let rebuilt = world.rebuild(&wanted(&world.owner(key).1, Until::Time(now))).unwrap();
+        assert_eq!((rebuilt.items, rebuilt.time <= now), (u64::from(key == 11), true));
+    }
+    let (core, partition) = world.owner(11);
+    let follower = world.core((core + 1) % 3);
+    let row = partition.row();
+    let order = ArchiveUpTo { partition: row.id, generation: row.generation, time: world.now() };
+    let refused = world.run(follower.archiver.archive_up_to(&order));
+    assert!(matches!(refused, Err(Unfinished::NotLeader(_))), "{refused:?}");
+}
+
+/// A partition that begins with content on the second core.
+const NEW: PartitionId = PartitionId(50);
+
+/// Its row. It has the keys from 25 on.
+fn new_row() -> Vec<u8> {
+    let row = PartitionRow {
+        table: TableId(9),
+        id: NEW,
+        generation: Generation::WITH_CONTENT,
+        lower: vec![25],
+        founders: vec![Seat { member: seat(0).member, ..seat(1) }],
+        ..row()
+    };
+    encode_item(&row.to_attributes())
+}
+
+#[test]
+fn a_partition_begins_with_what_others_held_at_a_second() {
+    let world = World::new(4);
+    world.write_all("wanted");
+    world.split(20, [11, 12]);
+    let time = world.now();
+    world.pass(SECOND);
+    world.write_all("too late");
+    let partition = world.archive_up_to(30, time);
+    let source = Source { cluster: CLUSTER, table: TABLE, partition, time };
+    let (stored, archiver) = (new_row(), world.core(1).archiver.clone());
+    world.until("that it is there", |_| match archiver.begin_with_content(&stored, &source) {
+        Ok(()) => true,
+        Err(Unfinished::UnderWay(_)) => false,
+        Err(error) => panic!("{error}"),
+    });
+    let (shard, item) = (Rc::clone(&world.core(1).shard), item("wanted"));
+    let attributes = |image: &[u8]| ItemView::parse(image).unwrap().to_attributes();
+    let begun = shard.serving(NEW, Generation::WITH_CONTENT).unwrap();
+    for key in 11..=30 {
+        let found = world.run(begun.get(&[key]));
+        if key >= 25 {
+            let found = found.unwrap().expect("it was written in time");
+            assert_eq!(attributes(&found), attributes(&item), "{key}");
+        } else {
+            assert!(found.is_err(), "{key} is not its own");
+        }
+    }
+    // It has an archive of its own from now on.
+    world.run(begun.put(&[26], &item)).unwrap();
+    let mine = Folder { cluster: CLUSTER, table: TableId(9), partition: NEW };
+    world.until("that its archive begins", |world| {
+        world.store.names().iter().any(|name| name.starts_with(&mine.bases()))
+    });
+}
+
+#[test]
+fn an_archive_that_has_lost_an_object_begins_anew_and_names_the_gap() {
+    let world = World::new(5);
+    world.write_all("early");
+    world.until_archived();
+    let early = world.now();
+    let logs: Vec<_> =
+        world.store.names().into_iter().filter(|name| name.starts_with(&folder(ID).logs())).collect();
+    assert!(logs.iter().all(|name| world.store.lose(name)) && !logs.is_empty());
+    // It is noticed when copies are held against the archive.
+    world.write_all("late");
+    world.until("that it is noticed", |world| {
+        world.write(11, "a mark is made only if somebody writes");
+        let named = world.store.names().into_iter().filter(|name| name.starts_with(&gaps(CLUSTER, TABLE)));
+        named.filter_map(|name| GapName::parse(&name)).any(|gap| gap.partition == ID)
+    });
+    world.until_archived();
+    world.pass(SECOND);
+    let archiver = &world.core(1).archiver;
+    let cut = |time, is_now| world.run(archiver.refuse_gap(TABLE, time, is_now));
+    assert!(matches!(cut(early, false), Err(Unfinished::Failed(_))));
+    assert!(matches!(cut(early, true), Err(Unfinished::UnderWay(_))), "the next attempt will do");
+    assert!(cut(world.now(), true).is_ok());
+    // Whoever wants it all the same need not wait for what never comes.
+    let source = Source { cluster: CLUSTER, table: TABLE, partition: ID, time: early };
+    let begin = || archiver.begin_with_content(&new_row(), &source);
+    world.until("that it is given up", |_| matches!(begin(), Err(Unfinished::Failed(_))));
+}
+
+#[test]
+fn a_restore_from_lost_or_corrupt_objects_fails_within_seconds() {
+    for (is_lost, reason) in [(true, "the archive of partition 7"), (false, "is corrupt")] {
+        let world = World::new(8);
+        world.store.set_faults(StoreFaults::default());
+        world.write_all("wanted");
+        let time = world.now();
+        let source =
+            Source { cluster: CLUSTER, table: TABLE, partition: world.archive_up_to(11, time), time };
+        // Otherwise followers would upload the log again.
+        world.pass(60 * SECOND);
+        for name in world.store.names().iter().filter(|name| name.starts_with(&folder(ID).logs())) {
+            assert!(if is_lost { world.store.lose(name) } else { world.store.damage(name, 900) });
+        }
+        let begin = || world.core(1).archiver.begin_with_content(&new_row(), &source);
+        assert!(matches!(begin(), Err(Unfinished::UnderWay(_))));
+        world.pass(15 * SECOND);
+        let ended = begin();
+        assert!(matches!(&ended, Err(Unfinished::Failed(text)) if text.contains(reason)), "{ended:?}");
+    }
+}
+
+/// The manual states these numbers.
+#[test]
+fn a_written_partition_costs_at_most_one_put_per_interval_and_as_many_lists() {
+    const INTERVALS: u64 = 50;
+    let world = World::without_marks(9);
+    world.store.set_faults(StoreFaults::default());
+    let write = |intervals: u64| {
+        for _ in 0..4 * intervals {
+            world.write(11, "steady");
+            world.pass(EVERY / 4);
+        }
+        (world.store.calls(), world.store.names().len())
+    };
+    let ((before, sent_before), (after, sent)) = (write(10), write(INTERVALS));
+    let (puts, lists) = ((sent - sent_before) as u64, after.lists - before.lists);
+    println!("{puts} PUTs, {lists} LISTs");
+    assert!((1..=INTERVALS + 1).contains(&puts) && lists.abs_diff(puts) <= 2);
+    assert!(after.puts - before.puts <= puts + 3 * (INTERVALS + 1), "and one watermark per shard");
+    assert_eq!(after.gets, before.gets);
+}
+
+#[test]
+fn an_idle_core_calls_the_store_for_nothing_but_watermarks() {
+    let world = World::new(6);
+    world.write_all("early");
+    world.until_archived();
+    world.pass(60 * SECOND);
+    let before = world.store.calls();
+    world.pass(600 * SECOND);
+    assert_eq!(world.store.calls(), before);
+}
+
+#[test]
+fn closing_while_the_store_hangs_takes_less_than_a_second() {
+    let world = World::new(7);
+    let hour_ns = 3600 * SECOND.as_nanos() as u64;
+    world.store.set_faults(StoreFaults { latency_ns: hour_ns, ..StoreFaults::default() });
+    world.write_all("unsent");
+    world.pass(20 * SECOND);
+    let calls = world.store.calls();
+    assert!(calls.lists + calls.puts > 0, "nobody waits for the store");
+    (0..3).for_each(|core| world.core(core).archiver.close());
+    world.pass(SECOND);
+    let archivers = (0..3).map(|core| &world.core(core).archiver);
+    assert_eq!(archivers.map(Rc::strong_count).collect::<Vec<_>>(), [1; 3], "only this test holds them");
+}

@@ -1,0 +1,315 @@
+//! Cores with one member each of one group, which keep an archive in a store that fails half of the calls, in virtual time.
+//!
+//! Disks and the network do their work; those of the partition's tests do not.
+
+pub use crate::harness::{GENERATION, SECOND, TestPartition, TestShard, item, place, seat};
+use crate::harness::{open_engine, small_engine};
+use evenkeel_archive::names::Folder;
+use evenkeel_archive::{
+    ArchiveReferee, Archiver, CourierLimits, Patient, RebuildError, Rebuilt, Settings, Unfinished, Until,
+    Wanted, courier, rebuild,
+};
+use evenkeel_host::Runtime;
+use evenkeel_host::memory::{CERTAIN_PPM, MemoryDisk, MemoryObjects, StoreFaults, TestRuntime};
+use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
+use evenkeel_model::{ClusterId, PartitionId, Place, Seat, TableId, Timestamp, encode_item};
+use evenkeel_partition::{CoreConfig, CoreMessage, Outbox, Referee, Shard};
+use evenkeel_storage::{Engine, EngineConfig, Position, WalConfig, item_hash};
+use evenkeel_wire::message::ArchiveUpTo;
+use std::cell::RefCell;
+use std::ops::ControlFlow;
+use std::rc::Rc;
+use std::time::Duration;
+
+pub type TestArchiver = Archiver<MemoryDisk, TestRuntime>;
+
+pub const CLUSTER: ClusterId = ClusterId(1);
+pub const TABLE: TableId = TableId(3);
+pub const ID: PartitionId = PartitionId(7);
+/// How long what was written may wait.
+pub const EVERY: Duration = Duration::from_secs(2);
+/// Three cores have members from the beginning; the fourth one is spare.
+const CORES: usize = 4;
+
+struct Network {
+    runtime: TestRuntime,
+    shards: RefCell<Vec<Option<Rc<TestShard>>>>,
+}
+
+/// The way out of one core.
+struct Link {
+    network: Rc<Network>,
+    from: Place,
+}
+
+impl Outbox for Link {
+    fn send(&self, to: Place, message: CoreMessage) {
+        let (network, from) = (self.network.clone(), self.from);
+        self.network.runtime.spawn(async move {
+            network.runtime.sleep(Duration::from_micros(50)).await;
+            let shard = network.shards.borrow()[to.node.0 as usize - 1].clone();
+            if let Some(shard) = shard {
+                shard.receive(from, message);
+            }
+        });
+    }
+}
+
+pub struct Core {
+    life: TestRuntime,
+    pub engine: Engine<MemoryDisk, TestRuntime>,
+    pub shard: Rc<TestShard>,
+    pub archiver: Rc<TestArchiver>,
+}
+
+pub struct World {
+    pub runtime: TestRuntime,
+    pub store: MemoryObjects<TestRuntime>,
+    network: Rc<Network>,
+    disks: Vec<MemoryDisk>,
+    cores: Vec<Option<Core>>,
+    mark_interval: Duration,
+}
+
+impl Drop for World {
+    /// Tasks and cores hold each other.
+    fn drop(&mut self) {
+        self.network.shards.borrow_mut().clear();
+        self.cores.clear();
+        self.runtime.stop();
+    }
+}
+
+pub fn row() -> PartitionRow {
+    PartitionRow { table: TABLE, id: ID, generation: GENERATION, ..PartitionRow::catalogue(Vec::new()) }
+}
+
+pub fn folder(id: PartitionId) -> Folder {
+    Folder { cluster: CLUSTER, table: TABLE, partition: id }
+}
+
+impl World {
+    /// A group of three, and a store of which half of the calls fail.
+    pub fn new(seed: u64) -> World {
+        World::with_marks(seed, 4 * SECOND)
+    }
+
+    /// The same without consistency checks, which read the archive.
+    pub fn without_marks(seed: u64) -> World {
+        World::with_marks(seed, 1_000_000 * SECOND)
+    }
+
+    fn with_marks(seed: u64, mark_interval: Duration) -> World {
+        println!("seed={seed}");
+        let runtime = TestRuntime::new(seed);
+        let network = Network { runtime: runtime.clone(), shards: RefCell::new(vec![None; CORES]) };
+        let mut world = World {
+            store: MemoryObjects::new(runtime.clone(), seed),
+            runtime,
+            network: Rc::new(network),
+            disks: (0..CORES).map(|_| MemoryDisk::automatic()).collect(),
+            cores: (0..CORES).map(|_| None).collect(),
+            mark_interval,
+        };
+        world.fail_half();
+        (0..3).for_each(|core| world.start(core));
+        (0..3).for_each(|core| world.create(core, seat(core)));
+        world
+    }
+
+    pub fn fail_half(&self) {
+        self.store.set_faults(StoreFaults { failed_ppm: CERTAIN_PPM / 2, ..StoreFaults::default() });
+    }
+
+    pub fn set_away(&self) {
+        self.store.set_faults(StoreFaults { is_away: true, ..StoreFaults::default() });
+    }
+
+    /// Creates a member of the group.
+    pub fn create(&self, core: usize, seat_here: Seat) {
+        let founders = [seat(0), seat(1), seat(2)];
+        let row = encode_item(&row().to_attributes());
+        self.run(self.core(core).shard.create_member(ID, &row, &founders, seat_here.into())).unwrap();
+    }
+
+    /// Starts a core on what its disk holds.
+    pub fn start(&mut self, core: usize) {
+        let life = self.runtime.begin_life();
+        let wal = WalConfig::new(8 << 20, 128 << 20);
+        let small = small_engine(place(core), 16 << 20);
+        let config = EngineConfig { held_log_bytes: wal.wal_bytes_max / 4, wal, notes_ns: 0, ..small };
+        let (engine, recovery) = open_engine(&life, &self.disks[core], config);
+        let (courier, runner) = courier(CLUSTER, CourierLimits::default());
+        let scratch = MemoryObjects::new(life.clone(), 1);
+        life.spawn(runner.run(self.store.with(life.clone()), scratch, life.clone()));
+        let referee = ArchiveReferee::new(courier.clone());
+        let outbox = Rc::new(Link { network: self.network.clone(), from: place(core) });
+        let mut config = CoreConfig::new(place(core), outbox);
+        // Members that are behind soon get a copy of the content.
+        (config.tail_bytes_max, config.read_back_bytes) = (0, 0);
+        config.mark_interval_ns = self.mark_interval.as_nanos() as u64;
+        config.referee = Some(referee.clone() as Rc<dyn Referee>);
+        let shard = Rc::new(Shard::open(engine.clone(), life.clone(), config, &recovery).unwrap());
+        let settings =
+            Settings { every: EVERY, kept_bytes: 1 << 20, reference_bytes_per_second: Box::new(|| 1 << 30) };
+        // One core reads everything from its disk, and one has little memory.
+        engine.keep_fresh([64 << 10, 4 << 10, 0][core % 3]);
+        let archiver = Archiver::new(CLUSTER, shard.clone(), engine.clone(), life.clone(), courier, settings);
+        referee.meet(&archiver);
+        life.spawn(archiver.clone().run());
+        self.network.shards.borrow_mut()[core] = Some(shard.clone());
+        self.cores[core] = Some(Core { life, engine, shard, archiver });
+    }
+
+    /// Stops a core at once; what was being written is lost.
+    pub fn crash(&mut self, core: usize) {
+        self.cores[core].take().unwrap().life.end_life();
+        self.network.shards.borrow_mut()[core] = None;
+        self.disks[core] = self.disks[core].cut_power(|_, _, _| false);
+    }
+
+    pub fn core(&self, core: usize) -> &Core {
+        self.cores[core].as_ref().unwrap()
+    }
+
+    /// Runs a future with everything else.
+    pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime.block_on(&self.disks[0], future)
+    }
+
+    pub fn pass(&self, duration: Duration) {
+        self.run(self.runtime.sleep(duration));
+    }
+
+    /// Lets time pass until something holds.
+    #[track_caller]
+    pub fn until(&self, what: &str, holds: impl Fn(&World) -> bool) {
+        for _ in 0..1200 {
+            if holds(self) {
+                return;
+            }
+            self.pass(SECOND / 10);
+        }
+        panic!("{what} does not come true");
+    }
+
+    /// The members that lead, each with its core.
+    pub fn leaders(&self) -> Vec<(usize, Rc<TestPartition>)> {
+        let up = self.cores.iter().enumerate().filter_map(|(core, here)| Some((core, here.as_ref()?)));
+        let all = up.flat_map(|(core, here)| here.shard.partitions().into_iter().map(move |one| (core, one)));
+        all.filter(|(_, partition)| partition.serves()).collect()
+    }
+
+    /// The member that answers for a key.
+    #[track_caller]
+    pub fn owner(&self, key: u8) -> (usize, Rc<TestPartition>) {
+        let find =
+            |world: &World| world.leaders().into_iter().find(|(_, partition)| partition.row().owns(&[key]));
+        self.until("that somebody leads", |world| find(world).is_some());
+        find(self).unwrap()
+    }
+
+    /// Writes an item, and repeats that until it is answered.
+    pub fn write(&self, key: u8, text: &str) {
+        let item = item(text);
+        for _ in 0..600 {
+            let (_, partition) = self.owner(key);
+            if self.run(partition.put(&[key], &item)).is_ok() {
+                return;
+            }
+            self.pass(SECOND / 10);
+        }
+        panic!("{key} is not written");
+    }
+
+    /// Writes many items.
+    pub fn write_all(&self, text: &str) {
+        (11..=30).for_each(|key| self.write(key, text));
+    }
+
+    /// Splits the partition that owns a key there.
+    pub fn split(&self, key: u8, [left, right]: [u64; 2]) {
+        let split = PlannedSplit { key: vec![key], left: PartitionId(left), right: PartitionId(right) };
+        for _ in 0..600 {
+            let (_, partition) = self.owner(key);
+            if partition.row().id == split.right || self.run(partition.splitter().split(&split)).is_ok() {
+                return;
+            }
+            self.pass(SECOND / 10);
+        }
+        panic!("it is not split at {key}");
+    }
+
+    /// Has the archive get a partition up to a time.
+    pub fn archive_up_to(&self, key: u8, time: Timestamp) -> PartitionId {
+        for _ in 0..600 {
+            let (core, partition) = self.owner(key);
+            let row = partition.row();
+            let order = ArchiveUpTo { partition: row.id, generation: row.generation, time };
+            match self.run(self.core(core).archiver.archive_up_to(&order)) {
+                Ok(()) => return row.id,
+                Err(Unfinished::Failed(reason)) => panic!("{reason}"),
+                Err(_) => self.pass(SECOND / 10),
+            }
+        }
+        panic!("the archive never has it");
+    }
+
+    /// What the archive alone gives.
+    pub fn rebuild(&self, wanted: &Wanted) -> Result<Rebuilt, RebuildError> {
+        let store = Patient::new(self.store.clone(), self.runtime.clone(), CourierLimits::default());
+        let scratch = MemoryObjects::new(self.runtime.clone(), 1);
+        self.run(rebuild(&store, &scratch, wanted, 1 << 20, async |_| ControlFlow::Continue(())))
+    }
+
+    /// What a partition holds: its last entry, and the sum of its items.
+    fn content(&self, partition: &TestPartition) -> Option<(Position, u128)> {
+        let (pinned, at, _) = partition.content().ok()?;
+        let page = self.run(pinned.items_from(&[], usize::MAX)).unwrap();
+        assert!(!page.more);
+        let hashes = page.items.iter().map(|(key, image)| item_hash(key, image));
+        Some((at, hashes.fold(0, u128::wrapping_add)))
+    }
+
+    /// Waits until all that leaders hold comes out of the archive.
+    #[track_caller]
+    pub fn until_archived(&self) {
+        self.until("that somebody owns each key", |world| {
+            (11..=30).all(|key| world.leaders().iter().any(|(_, one)| one.row().owns(&[key])))
+        });
+        let mut last = String::new();
+        for _ in 0..240 {
+            let differs = self.leaders().into_iter().find_map(|(_, partition)| {
+                let (id, content) = (partition.row().id, self.content(&partition));
+                let until = Until::Slot(content.map_or(partition.applied(), |(at, _)| at.slot));
+                let rebuilt = self.rebuild(&wanted(&partition, until));
+                let is_same =
+                    rebuilt.as_ref().is_ok_and(|rebuilt| Some((rebuilt.at, rebuilt.hash)) == content);
+                (!is_same).then(|| format!("partition {id} with {content:?}: {rebuilt:?}"))
+            });
+            match differs {
+                Some(differs) => last = differs,
+                None => return,
+            }
+            self.pass(SECOND / 2);
+        }
+        panic!("the archive does not have {last}");
+    }
+
+    /// The time by the wall clock.
+    pub fn now(&self) -> Timestamp {
+        Timestamp(self.runtime.wall_ns())
+    }
+
+    /// How often seconds were lost to the archive.
+    pub fn gap_count(&self) -> u64 {
+        self.cores.iter().flatten().map(|core| core.archiver.counts().gaps.get()).sum()
+    }
+}
+
+/// All that a partition held.
+pub fn wanted(partition: &TestPartition, until: Until) -> Wanted {
+    let row = partition.row();
+    let (lower, upper) = (row.lower.clone(), row.upper.clone());
+    Wanted { lower, upper, ..Wanted::all(folder(row.id), until) }
+}

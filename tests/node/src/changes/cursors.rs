@@ -1,0 +1,67 @@
+//! A partition of an index takes each batch once and in order, whoever sends it, and whoever leads the partition by
+//! then.
+
+use crate::changes::world::*;
+use evenkeel_model::{Slot, encode_item};
+use evenkeel_partition::{Batch, WriteError};
+use evenkeel_storage::Refused;
+
+const FEED: u64 = 7;
+
+/// Sends a partition a batch that puts an item with this value; yields up to where it has the feed then.
+fn take(
+    world: &World,
+    partition: &TestPartition,
+    (after, upto): (u64, u64),
+    value: u64,
+) -> Result<u64, WriteError> {
+    let item = attributes(1, &[("value", number(value))]);
+    let (key, item) = (key_of(&item), encode_item(&item));
+    let rows = vec![(&key[..], Some(&item[..]))];
+    let batch = Batch { feed: FEED, after: Slot(after), upto: Slot(upto), rows };
+    world.run(partition.index_writer().take_changes(&batch)).map(|Slot(upto)| upto)
+}
+
+/// The value of that item.
+fn value(world: &World) -> Option<evenkeel_model::AttributeValue> {
+    world.content(INDEXES).into_values().next()?.get("value").cloned()
+}
+
+#[test]
+fn late_repeated_and_early_batches_are_answered_with_what_is_there() {
+    let mut world = World::new(1);
+    let partition = world.partitions(INDEXES).remove(0);
+    assert_eq!(take(&world, &partition, (0, 5), 1).unwrap(), 5);
+    for (span, other) in [((0, 5), 1), ((0, 3), 2), ((0, 9), 3), ((6, 9), 4)] {
+        assert_eq!(take(&world, &partition, span, other).unwrap(), 5, "{span:?}");
+        assert_eq!(value(&world), Some(number(1)));
+    }
+    assert_eq!(take(&world, &partition, (5, 9), 5).unwrap(), 9);
+
+    world.restart(INDEXES);
+    let partition = world.partitions(INDEXES).remove(0);
+    assert_eq!(take(&world, &partition, (5, 9), 6).unwrap(), 9, "the next leader knows");
+    assert_eq!(value(&world), Some(number(5)));
+}
+
+#[test]
+fn both_halves_of_a_partition_know_what_it_has() {
+    let mut world = World::new(1);
+    let partition = world.partitions(INDEXES).remove(0);
+    take(&world, &partition, (0, 5), 1).unwrap();
+    world.split(INDEXES);
+    let halves = world.partitions(INDEXES);
+    assert_eq!(halves.len(), 2);
+    for half in halves {
+        let batch = Batch { feed: FEED, after: Slot(0), upto: Slot(3), rows: Vec::new() };
+        assert_eq!(world.run(half.index_writer().take_changes(&batch)).unwrap(), Slot(5));
+    }
+}
+
+#[test]
+fn a_partition_that_does_not_know_that_it_belongs_to_an_index_takes_nothing() {
+    let world = World::new(1);
+    let partition = world.partitions(TABLES).remove(0);
+    let refused = take(&world, &partition, (0, 5), 1);
+    assert!(matches!(refused, Err(WriteError::Refused(Refused::Busy))), "{refused:?}");
+}

@@ -1,0 +1,167 @@
+//! A global index has what its table has, whatever happens on the way.
+
+use crate::changes::world::*;
+use evenkeel_changes::mistakes::{FILLED_TOO_SOON, INDEX_BY_NAME};
+use evenkeel_host::memory::seeds;
+use evenkeel_host::{Mistake, Runtime};
+use evenkeel_model::TableId;
+use evenkeel_model::catalogue::Duties;
+use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus};
+use evenkeel_model::changes::Turn;
+use std::time::Duration;
+
+/// So many items are written again and again, or deleted: those with the least ids.
+const BUSY: u64 = 30;
+
+/// Writes an item by chance, or deletes one.
+fn write_some(world: &mut World) {
+    let id = world.random.below(BUSY);
+    let item = (!world.random.once_in(4)).then(|| some_item(&mut world.random, id));
+    world.write(id, item);
+}
+
+#[test]
+fn an_index_follows_its_table_whatever_is_lost_late_or_restarted() {
+    for seed in seeds(20) {
+        let mut world = World::new(seed);
+        world.renew(TABLES, with_index());
+        world.network.faults.set(10);
+        for _ in 0..150 {
+            match world.random.below(50) {
+                0 => world.restart(TABLES),
+                1 => world.restart(INDEXES),
+                2 => world.split(TABLES),
+                3 => world.split(INDEXES),
+                4..10 => world.pass(SECOND / 5),
+                _ => write_some(&mut world),
+            }
+        }
+        world.network.faults.set(0);
+        world.until("that the index has everything", World::is_filled);
+        // By now the last copy of a batch has come.
+        world.pass(6 * SECOND);
+        assert_eq!(world.content(INDEXES), world.expected());
+    }
+}
+
+#[test]
+fn a_new_index_is_whole_when_it_is_said_to_be_wherever_the_walk_for_it_was_interrupted() {
+    for seed in seeds(10) {
+        let mut world = World::new(seed);
+        for id in 0..800 {
+            let item = some_item(&mut world.random, id);
+            world.write(id, Some(item));
+        }
+        world.renew(TABLES, with_index());
+        for round in 0..8 {
+            let pause = Duration::from_millis(world.random.below(1500));
+            world.pass(pause);
+            match round % 4 {
+                3 => world.restart(INDEXES),
+                1 => world.split(TABLES),
+                _ => world.restart(TABLES),
+            }
+            (0..10).for_each(|_| write_some(&mut world));
+        }
+        world.until("that the index is filled", World::is_filled);
+        assert_eq!(world.content(INDEXES), world.expected());
+        // Only the walk brings the others. A busy one may be gone before the walk comes to it.
+        let refilled = world.counts.refilled.get();
+        assert!(refilled >= 800 - BUSY, "{refilled}");
+    }
+}
+
+#[test]
+fn changes_go_when_the_index_has_them_and_then_nothing_happens_any_more() {
+    let mut world = World::new(1);
+    world.renew(TABLES, with_index());
+    (0..100).for_each(|_| write_some(&mut world));
+    world.pass(20 * SECOND);
+    let partition = world.partitions(TABLES).remove(0);
+    let changes = world.run(partition.changelog().changes(Turn::default(), 1, usize::MAX)).unwrap();
+    assert!(changes.rows.is_empty(), "all of them are sent");
+    let state = |world: &World| (partition.applied(), world.network.batches.get());
+    let before = state(&world);
+    world.pass(600 * SECOND);
+    assert_eq!(state(&world), before);
+    assert_eq!(world.counts.lag_ms.get() + world.counts.unsent_bytes.get(), 0);
+}
+
+#[test]
+fn an_index_that_the_table_has_no_more_gets_nothing() {
+    let mut world = World::new(1);
+    world.renew(TABLES, with_index());
+    world.write(1, Some(attributes(1, &[("group", text("a")), ("value", number(1))])));
+    world.until("that the index has it", World::is_filled);
+    world.renew(TABLES, Duties::default());
+    world.write(1, None);
+    world.pass(10 * SECOND);
+    assert_eq!(world.content(INDEXES).len(), 1);
+}
+
+/// Has an index miss the last changes while the walk for it ends, and then get them one after the other; yields whether it
+/// has everything in the moment in which it is said to be filled.
+fn is_whole_when_filled(mistakes: &'static [Mistake]) -> bool {
+    let mut world = World::new(1);
+    world.runtime.set_mistakes(mistakes);
+    // A change of such an item is a page, and a step of the walk finds three items.
+    let large = |id: u64, value: u64| {
+        let kept = text(&"x".repeat(300_000));
+        Some(attributes(id, &[("group", text("a")), ("value", number(value)), ("kept", kept)]))
+    };
+    (1..=4).for_each(|id| world.write(id, large(id, 1)));
+    world.renew(TABLES, with_index());
+    world.until("that the index has three items", |world| world.content(INDEXES).len() == 3);
+    world.network.faults.set(1);
+    (1..=2).for_each(|id| world.write(id, large(id, 2)));
+    world.until("that the walk comes to the last item", |world| world.counts.refilled.get() > 4);
+    world.pass(SECOND);
+    world.network.faults.set(0);
+    let end_ns = world.runtime.now_ns() + 60_000_000_000;
+    while !world.is_filled() {
+        assert!(world.runtime.now_ns() < end_ns, "it is never filled");
+        // Less than a question takes.
+        world.pass(Duration::from_micros(50));
+    }
+    world.content(INDEXES) == world.expected()
+}
+
+#[test]
+fn an_index_is_not_filled_before_it_has_what_the_walk_found_last() {
+    assert!(is_whole_when_filled(&[]));
+    assert!(!is_whole_when_filled(&[FILLED_TOO_SOON]));
+}
+
+/// Has a table that has not heard that its index was made anew go on with the former one; yields whether the later one of
+/// the same name gets rows.
+fn reaches_a_later_index(mistakes: &'static [Mistake]) -> bool {
+    let mut world = World::new(1);
+    world.runtime.set_mistakes(mistakes);
+    let former = GlobalIndex { table: TableId(INDEX.0 - 1), ..by_group(IndexStatus::Active) };
+    world.renew(TABLES, Duties { global: vec![former], ..Duties::default() });
+    world.write(1, Some(attributes(1, &[("group", text("a")), ("value", number(1))])));
+    world.pass(5 * SECOND);
+    !world.content(INDEXES).is_empty()
+}
+
+#[test]
+fn a_later_index_of_the_same_name_gets_nothing_that_was_meant_for_the_former_one() {
+    assert!(!reaches_a_later_index(&[]));
+    assert!(reaches_a_later_index(&[INDEX_BY_NAME]));
+}
+
+#[test]
+fn an_unreachable_index_is_reported_until_it_takes_changes_again() {
+    let mut world = World::new(1);
+    world.renew(TABLES, with_index());
+    world.network.faults.set(1);
+    (0..20).for_each(|_| write_some(&mut world));
+    world.pass(20 * SECOND);
+    let failing = world.shard(TABLES).health().failing_jobs();
+    let [failure] = &failing[..] else { panic!("{failing:?}") };
+    assert_eq!(failure.job.name(), "index_propagation");
+    assert!(failure.error.ends_with("does not answer"), "{failure:?}");
+    world.network.faults.set(0);
+    world.pass(10 * SECOND);
+    assert_eq!(world.shard(TABLES).health().failing_jobs(), []);
+}

@@ -1,0 +1,399 @@
+//! Two cores in virtual time: one has a table's partitions, and the other one those of its index. Each group has one
+//! member.
+//!
+//! What they ask each other is lost, repeated or late. A core that is restarted loses its tasks, and what is not
+//! durable.
+
+pub use crate::harness::{SECOND, TestPartition, TestShard};
+use crate::harness::{open_alone, place, small_engine};
+use evenkeel_changes::{Asked, Counts, Named, Owner, Pace, Reply, Told, Way, orders, tend};
+use evenkeel_host::Runtime;
+use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime};
+use evenkeel_model::aside::split_key;
+use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus, Role, index_table};
+use evenkeel_model::catalogue::{Duties, PartitionRow, PlannedSplit, TableRow};
+use evenkeel_model::index::{IndexKey, Projection, project};
+use evenkeel_model::key::encode_item_key;
+use evenkeel_model::{
+    AttributeValue, Attributes, ItemView, KeyAttribute, KeySchema, KeyType, PartitionId, Place, TableId,
+    encode_item,
+};
+use evenkeel_partition::{RangeRequest, WriteError};
+use evenkeel_wire::message::{FeedState, SentState, TakeChanges, Whereabouts, Word};
+use evenkeel_wire::{Frame, RefusalCode, decode, encode, frame};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The core of the table, and that of its index.
+pub const TABLES: usize = 0;
+/// See [`TABLES`].
+pub const INDEXES: usize = 1;
+pub const TABLE: TableId = TableId(3);
+pub const INDEX: TableId = TableId(9);
+
+/// How long nobody answers a question that is lost.
+const SILENCE: Duration = Duration::from_secs(2);
+
+/// What the cores have of each other.
+pub struct Network {
+    runtime: TestRuntime,
+    random: RefCell<Random>,
+    shards: RefCell<Vec<Option<Rc<TestShard>>>>,
+    /// One question in so many is lost, and one answer; and one batch comes once more, later. None if 0.
+    pub faults: Cell<u64>,
+    /// How many batches were asked for.
+    pub batches: Cell<u64>,
+}
+
+/// One core's way to all.
+struct Port(Rc<Network>);
+
+impl Network {
+    fn happens(&self) -> bool {
+        let faults = self.faults.get();
+        faults > 0 && self.random.borrow_mut().once_in(faults)
+    }
+
+    fn partitions(&self) -> Vec<(usize, Rc<TestPartition>)> {
+        let shards = self.shards.borrow();
+        let up = shards.iter().enumerate().filter_map(|(core, shard)| Some((core, shard.as_ref()?)));
+        up.flat_map(|(core, shard)| shard.partitions().into_iter().map(move |one| (core, one))).collect()
+    }
+
+    /// Has a core take a batch as it was sent.
+    async fn take(&self, shard: &TestShard, sent: &Frame) -> Told {
+        match orders::take_changes(shard, decode::<TakeChanges>(sent).unwrap()).await {
+            Ok(taken) => Told::Taken(taken.upto),
+            Err(WriteError::NotOwned(_)) => Told::Refused(RefusalCode::WrongPartition),
+            Err(WriteError::NotLeader(_)) => Told::Elsewhere(None),
+            Err(_) => Told::Refused(RefusalCode::Overloaded),
+        }
+    }
+
+    async fn answer(self: &Rc<Self>, shard: Rc<TestShard>, asked: Asked<'_>) -> Told {
+        match asked {
+            Asked::Take(batch) => {
+                self.batches.set(self.batches.get() + 1);
+                let sent = frame::open(encode(&batch, 1, 0)).unwrap();
+                if self.happens() {
+                    let (network, copy) = (self.clone(), sent.clone());
+                    let delay = Duration::from_millis(self.random.borrow_mut().below(5000));
+                    self.runtime.spawn(async move {
+                        network.runtime.sleep(delay).await;
+                        let shard = network.shards.borrow()[INDEXES].clone();
+                        if let Some(shard) = shard {
+                            network.take(&shard, &copy).await;
+                        }
+                    });
+                }
+                self.take(&shard, &sent).await
+            }
+            Asked::Feed(asked) => {
+                let partition = shard.serving(asked.partition, asked.generation);
+                let Some(partition) = partition else { return Told::Refused(RefusalCode::WrongPartition) };
+                let Ok(Some(report)) = partition.changelog().feed_report() else {
+                    return Told::Refused(RefusalCode::Overloaded);
+                };
+                let sent = report.sent.into_iter();
+                let sent = sent.map(|(index, upto, is_filled)| SentState { index, upto, is_filled });
+                let (feed, end) = (report.feed, report.end);
+                Told::Feed(FeedState { feed, end, sent: sent.collect(), ..FeedState::default() })
+            }
+            Asked::Clock => Told::Clock(self.runtime.wall_ns()),
+            _ => Told::Refused(RefusalCode::Unsupported),
+        }
+    }
+}
+
+impl Way for Port {
+    fn find<'a>(&'a self, table: Named<'a>, key: &'a [u8]) -> Reply<'a, Owner> {
+        let id = if table.name == "orders" { TABLE } else { INDEX };
+        if table.id.is_some_and(|meant| meant != id) {
+            return Box::pin(async { Owner::NoTable });
+        }
+        let is_owner = |(_, one): &(usize, Rc<TestPartition>)| one.row().table == id && one.row().owns(key);
+        let found = self.0.partitions().into_iter().find(is_owner).map(|(core, partition)| {
+            let row = partition.row();
+            let word = Word { partition: row.id, generation: row.generation, ..Word::default() };
+            let (lower, upper, copies) = (row.lower.clone(), row.upper.clone(), vec![place(core)]);
+            Rc::new(Whereabouts { table: id, lower, upper, word, copies, logs: Vec::new() })
+        });
+        Box::pin(async move { found.map_or(Owner::Unknown, Owner::At) })
+    }
+
+    fn ask<'a>(&'a self, at: Place, asked: Asked<'a>) -> Reply<'a, Told> {
+        Box::pin(async move {
+            let network = &self.0;
+            network.runtime.sleep(Duration::from_micros(200)).await;
+            let shard = network.shards.borrow()[at.node.0 as usize - 1].clone();
+            let told = match shard.filter(|_| !network.happens()) {
+                Some(shard) => network.answer(shard, asked).await,
+                None => Told::Silent,
+            };
+            if matches!(told, Told::Silent) || network.happens() {
+                network.runtime.sleep(SILENCE).await;
+                return Told::Silent;
+            }
+            told
+        })
+    }
+}
+
+pub struct World {
+    pub runtime: TestRuntime,
+    pub random: Random,
+    pub network: Rc<Network>,
+    pub counts: Rc<Counts>,
+    disks: [MemoryDisk; 2],
+    lives: [Option<TestRuntime>; 2],
+    /// Versions of the table's row, and ids of partitions.
+    next: u64,
+}
+
+impl Drop for World {
+    /// Tasks and cores hold each other.
+    fn drop(&mut self) {
+        self.network.shards.borrow_mut().clear();
+        self.runtime.stop();
+    }
+}
+
+impl World {
+    /// A table with one partition, and an index with one, which is not told to the table yet.
+    pub fn new(seed: u64) -> World {
+        println!("seed={seed}");
+        let runtime = TestRuntime::new(seed);
+        let network = Rc::new(Network {
+            runtime: runtime.clone(),
+            random: RefCell::new(Random::new(seed ^ 1)),
+            shards: RefCell::new(vec![None, None]),
+            faults: Cell::default(),
+            batches: Cell::default(),
+        });
+        let (random, counts) = (Random::new(seed), Rc::default());
+        let disks = [MemoryDisk::automatic(), MemoryDisk::automatic()];
+        let mut world = World { runtime, random, network, counts, disks, lives: [None, None], next: 10 };
+        for (core, table) in [(TABLES, TABLE), (INDEXES, INDEX)] {
+            world.start(core);
+            let id = PartitionId(core as u64 + 1);
+            let row = PartitionRow { table, id, ..PartitionRow::catalogue(Vec::new()) };
+            let row = encode_item(&row.to_attributes());
+            world.run(world.shard(core).create(id, &row)).unwrap();
+        }
+        let duties = Duties { role: Role::Index, ..Duties::default() };
+        world.renew(INDEXES, duties);
+        world
+    }
+
+    fn start(&mut self, core: usize) {
+        let life = self.runtime.begin_life();
+        let shard = Rc::new(open_alone(&life, &self.disks[core], small_engine(place(core), 16 << 20)));
+        self.network.shards.borrow_mut()[core] = Some(shard.clone());
+        let pace = Pace {
+            refill_bytes_per_second: Box::new(|| 64 * 1024),
+            expired_per_second: Box::new(|| 1000),
+            expiry_delay: Box::new(|| Duration::ZERO),
+        };
+        let (way, counts) = (Rc::new(Port(self.network.clone())), self.counts.clone());
+        life.spawn(tend(shard, way, life.clone(), Rc::new(pace), counts));
+        self.lives[core] = Some(life);
+    }
+
+    /// Stops a core at once, and starts it on what is durable.
+    pub fn restart(&mut self, core: usize) {
+        self.lives[core].take().unwrap().end_life();
+        self.network.shards.borrow_mut()[core] = None;
+        self.disks[core] = self.disks[core].cut_power(|_, _, _| false);
+        self.start(core);
+    }
+
+    /// Runs a future with everything else.
+    pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime.block_on(&self.disks[TABLES], future)
+    }
+
+    pub fn pass(&self, duration: Duration) {
+        self.run(self.runtime.sleep(duration));
+    }
+
+    /// Lets time pass until something holds, a quarter of a second at a time.
+    #[track_caller]
+    pub fn until(&self, what: &str, holds: impl Fn(&World) -> bool) {
+        for _ in 0..2000 {
+            if holds(self) {
+                return;
+            }
+            self.pass(SECOND / 4);
+        }
+        panic!("{what} does not come true");
+    }
+
+    pub fn shard(&self, core: usize) -> Rc<TestShard> {
+        self.network.shards.borrow()[core].clone().unwrap()
+    }
+
+    /// The partitions of a core, in the order of their keys.
+    pub fn partitions(&self, core: usize) -> Vec<Rc<TestPartition>> {
+        let mut partitions = self.shard(core).partitions();
+        partitions.sort_by(|one, other| one.row().lower.cmp(&other.row().lower));
+        partitions
+    }
+
+    /// Tells all partitions of a core what their table has them do from now on.
+    pub fn renew(&mut self, core: usize, duties: Duties) {
+        self.next += 1;
+        let row = encode_item(&table(core, self.next, duties).to_attributes());
+        for partition in self.partitions(core) {
+            self.run(partition.changelog().renew_table(&row)).unwrap();
+        }
+    }
+
+    /// Splits a partition at one of its items, if there is a place for that.
+    pub fn split(&mut self, core: usize) {
+        let partitions = self.partitions(core);
+        let partition = &partitions[self.random.below(partitions.len() as u64) as usize];
+        let keys: Vec<Vec<u8>> = self.items(partition).into_keys().collect();
+        let Some(key) = keys.get(keys.len() / 2).map(|key| split_key(key, false)) else { return };
+        if partition.row().may_part_at(&key) {
+            let (left, right) = (PartitionId(self.next + 1), PartitionId(self.next + 2));
+            self.next += 2;
+            let split = PlannedSplit { key, left, right };
+            while let Err(error) = self.run(partition.splitter().split(&split)) {
+                assert!(matches!(error, WriteError::Refused(_)), "{error}");
+                self.pass(SECOND / 100);
+            }
+        }
+    }
+
+    /// Puts or deletes an item of the table; it is tried again until that is done.
+    pub fn write(&self, id: u64, item: Option<Attributes>) {
+        let key = key_of(&attributes(id, &[]));
+        let item = item.map(|item| encode_item(&item));
+        for _ in 0..1000 {
+            let partitions = self.partitions(TABLES);
+            let owner = partitions.iter().find(|partition| partition.row().owns(&key)).unwrap();
+            let written = match &item {
+                Some(item) => self.run(owner.put(&key, item)),
+                None => self.run(owner.delete(&key)),
+            };
+            match written {
+                Ok(()) => return,
+                Err(WriteError::Refused(_) | WriteError::Unchosen | WriteError::Behind(_)) => {
+                    self.pass(SECOND / 10);
+                }
+                Err(error) => panic!("{error}"),
+            }
+        }
+        panic!("the item is never written");
+    }
+
+    /// The items of a partition, by their keys.
+    fn items(&self, partition: &TestPartition) -> BTreeMap<Vec<u8>, Attributes> {
+        let (items_max, bytes_max) = (usize::MAX, usize::MAX);
+        let all =
+            RangeRequest { lower: &[], upper: None, reverse: false, items_max, bytes_max, filter: None };
+        let page = self.run(partition.range(all)).unwrap();
+        let item = |image: &[u8]| ItemView::parse(image).unwrap().to_attributes();
+        page.items.iter().map(|(key, image)| (key.to_vec(), item(image))).collect()
+    }
+
+    /// All items that the partitions of a core have, by their keys.
+    pub fn content(&self, core: usize) -> BTreeMap<Vec<u8>, Attributes> {
+        self.partitions(core).iter().flat_map(|partition| self.items(partition)).collect()
+    }
+
+    /// What the index should have.
+    pub fn expected(&self) -> BTreeMap<Vec<u8>, Attributes> {
+        let (index, schema) = (by_group(IndexStatus::Active), schema());
+        let mut rows = BTreeMap::new();
+        for (key, item) in self.content(TABLES) {
+            let item = encode_item(&item);
+            let item = ItemView::check(&item).unwrap();
+            if let Some(values) = index.key.values(&index.name, &item).unwrap() {
+                let row = project(&item, index.held(&schema).as_ref());
+                let row = ItemView::check(&row).unwrap().to_attributes();
+                rows.insert(index.key.global(&values, &key), row);
+            }
+        }
+        rows
+    }
+
+    /// Whether every partition of the table says that the index has all changes, and all items that were there before.
+    pub fn is_filled(&self) -> bool {
+        self.partitions(TABLES).iter().all(|partition| {
+            let report = partition.changelog().feed_report().ok().flatten();
+            report.is_some_and(|report| {
+                report.sent.iter().all(|&(_, upto, is_filled)| is_filled && upto >= report.end)
+            })
+        })
+    }
+}
+
+fn schema() -> KeySchema {
+    KeySchema { partition: attribute("id", KeyType::N), sort: None }
+}
+
+fn attribute(name: &str, key_type: KeyType) -> KeyAttribute {
+    KeyAttribute { name: name.to_owned(), key_type }
+}
+
+/// The index that the table has.
+pub fn by_group(status: IndexStatus) -> GlobalIndex {
+    GlobalIndex {
+        name: "byGroup".to_owned(),
+        table: INDEX,
+        status,
+        made_ms: 0,
+        key: IndexKey {
+            partition: vec![attribute("group", KeyType::S)],
+            sort: vec![attribute("value", KeyType::N)],
+        },
+        projection: Projection::Include(vec!["kept".to_owned()]),
+    }
+}
+
+/// What a table with this index has its partitions do.
+pub fn with_index() -> Duties {
+    Duties { global: vec![by_group(IndexStatus::Backfilling)], ..Duties::default() }
+}
+
+/// The row of the table of a core.
+fn table(core: usize, version: u64, duties: Duties) -> TableRow {
+    let (id, name) = match core {
+        TABLES => (TABLE, "orders".to_owned()),
+        _ => (INDEX, index_table("orders", "byGroup")),
+    };
+    TableRow { version, duties: Duties { version, ..duties }, ..TableRow::new(id, name, schema()) }
+}
+
+/// The encoded key of an item of the table.
+pub fn key_of(item: &Attributes) -> Vec<u8> {
+    encode_item_key(&schema(), item).unwrap()
+}
+
+/// An item with this id and other attributes.
+pub fn attributes(id: u64, others: &[(&str, AttributeValue)]) -> Attributes {
+    [("id", AttributeValue::N(id.into()))].into_iter().chain(others.iter().cloned()).collect()
+}
+
+pub fn text(value: &str) -> AttributeValue {
+    AttributeValue::S(value.to_owned())
+}
+
+pub fn number(value: u64) -> AttributeValue {
+    AttributeValue::N(value.into())
+}
+
+/// An item with this id and something by chance. One in four is not in the index.
+pub fn some_item(random: &mut Random, id: u64) -> Attributes {
+    let mut others = vec![("value", number(random.below(3))), ("other", number(random.below(1000)))];
+    if !random.once_in(4) {
+        others.push(("group", text(["a", "b", "c"][random.below(3) as usize])));
+    }
+    if random.once_in(2) {
+        others.push(("kept", number(random.below(2))));
+    }
+    attributes(id, &others)
+}

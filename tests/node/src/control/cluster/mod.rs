@@ -1,0 +1,541 @@
+//! A whole cluster in memory: nodes with one shard each, on virtual time and without sockets. Each runs what a node
+//! runs for its groups and for the control plane.
+
+pub mod archive;
+
+use crate::harness::{GENERATION, open_engine, small_engine};
+pub use crate::harness::{SECOND, TestPartition, TestShard};
+use archive::Archive;
+use evenkeel_control::reporting::{Reporter, Told, report};
+use evenkeel_control::{
+    CallError, Control, ControlParts, MemberState, Members, Monitor, Nodes, Reply, Succession, Unfinished,
+    orders, see_to_strangers, stand_in_for_failed,
+};
+use evenkeel_host::Runtime;
+use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+use evenkeel_model::catalogue::{PartitionRow, SettingsChange, partition_key};
+use evenkeel_model::{
+    ClusterId, ItemView, KeyAttribute, KeySchema, KeyType, MemberId, MemberKind, NodeId, PartitionId, Place,
+    Seat, ShardId, encode_item,
+};
+use evenkeel_partition::{CoreConfig, CoreMessage, CreateError, Outbox, Shard};
+use evenkeel_paxos::Member;
+use evenkeel_wire::message::{
+    ArchiveState, ArchiveUpTo, AskFeed, BeginWithContent, Billing, CreatePartition, CreateTable,
+    DropPartition, FeedState, GrowGroup, HealthReport, NodeAddress, Parted, PartitionState, PassLead,
+    RegisterNode, RenewDuties, RenewSettings, ReplaceMember, ShardHealth, ShardReport, SplitPartition,
+    TakeBack,
+};
+use evenkeel_wire::{decode, encode, frame};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::{Future, ready};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a node may be down before its copies are made on others.
+pub const REPLACE_AFTER: Duration = Duration::from_secs(20);
+/// How long a message takes.
+const DELAY: Duration = Duration::from_micros(200);
+/// How long a slow node takes to make a member.
+const MADE_SLOWLY_IN: Duration = Duration::from_millis(400);
+
+type TestSuccession = Succession<MemoryDisk, TestRuntime>;
+
+/// A node that is up.
+pub struct Machine {
+    pub shard: Rc<TestShard>,
+    pub succession: Rc<TestSuccession>,
+    control: RefCell<Option<Rc<Control>>>,
+    monitor: RefCell<Monitor>,
+    nodes: Rc<Nodes>,
+    port: Rc<Port>,
+    runtime: TestRuntime,
+}
+
+/// The machines that are up, by the number of their node, and the network between them.
+pub struct Network {
+    runtime: TestRuntime,
+    machines: RefCell<BTreeMap<u32, Rc<Machine>>>,
+    /// The node that nobody hears, and that hears nobody.
+    pub cut_off: Cell<Option<u32>>,
+    /// The node that is told nothing about its groups, while its core exchanges support with others.
+    pub uninformed: Cell<Option<u32>>,
+    /// The node that takes its time to make members.
+    pub slow: Cell<Option<u32>>,
+    /// Whether leaders are too busy to say what becomes of members that they do not count.
+    pub are_leaders_busy: Cell<bool>,
+    /// The members that nodes had others make, in order.
+    pub ordered: RefCell<Vec<(PartitionId, MemberId)>>,
+    pub archive: Archive,
+}
+
+/// What one node has of the network.
+struct Port {
+    network: Rc<Network>,
+    own: Place,
+}
+
+impl Network {
+    fn machine(&self, node: NodeId) -> Option<Rc<Machine>> {
+        self.machines.borrow().get(&node.0).cloned()
+    }
+
+    /// A machine, as another one reaches it.
+    fn reach(&self, from: NodeId, to: NodeId) -> Option<Rc<Machine>> {
+        let is_cut = from != to && [from, to].iter().any(|node| self.cut_off.get() == Some(node.0));
+        self.machine(to).filter(|_| !is_cut && self.machine(from).is_some())
+    }
+}
+
+impl Outbox for Port {
+    fn send(&self, to: Place, message: CoreMessage) {
+        let (network, from) = (self.network.clone(), self.own);
+        if matches!(message, CoreMessage::Group(_)) && network.uninformed.get() == Some(to.node.0) {
+            return;
+        }
+        self.network.runtime.spawn(async move {
+            network.runtime.sleep(DELAY).await;
+            if let Some(machine) = network.reach(from.node, to.node) {
+                machine.shard.receive(from, message);
+            }
+        });
+    }
+}
+
+impl Port {
+    /// Reaches another node, which takes a moment; one that is gone does not answer for long.
+    async fn reach(&self, at: Place) -> Result<Rc<Machine>, CallError> {
+        self.network.runtime.sleep(DELAY).await;
+        match self.network.reach(self.own.node, at.node) {
+            Some(machine) => Ok(machine),
+            None => {
+                self.network.runtime.sleep(2 * SECOND).await;
+                Err(CallError::Unreachable { place: at, reason: "it is down".to_owned() })
+            }
+        }
+    }
+
+    /// Gives an order to what changes the members of groups on another node.
+    async fn order(
+        &self,
+        at: Place,
+        order: impl FnOnce(&Rc<TestSuccession>) -> Result<(), Unfinished>,
+    ) -> Result<(), CallError> {
+        order(&self.reach(at).await?.succession).map_err(|unfinished| unfinished.at(at))
+    }
+}
+
+fn refusal(place: Place, error: &CreateError) -> CallError {
+    CallError::Refused { place, message: error.to_string() }
+}
+
+impl Members for Port {
+    fn make_member<'a>(&'a self, at: Place, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let machine = self.reach(at).await?;
+            self.network.ordered.borrow_mut().push((order.partition, order.member));
+            if self.network.slow.get() == Some(at.node.0) {
+                self.network.runtime.sleep(MADE_SLOWLY_IN).await;
+            }
+            let member = Member { id: order.member, kind: order.kind };
+            let made = orders::make_member(&machine.shard, order.partition, order.row, member).await;
+            made.map_err(|error| refusal(at, &error))?;
+            machine.start_control(at);
+            Ok(())
+        })
+    }
+
+    fn drop_member<'a>(&'a self, at: Place, order: &'a DropPartition) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let machine = self.reach(at).await?;
+            let dropped = machine.shard.drop_partition(order.partition, order.generation, order.member);
+            dropped.await.map_err(|error| refusal(at, &error))
+        })
+    }
+
+    fn replace_member<'a>(&'a self, at: Place, order: &'a ReplaceMember) -> Reply<'a, ()> {
+        Box::pin(self.order(at, |succession| succession.replace(order)))
+    }
+
+    fn grow_group<'a>(&'a self, at: Place, order: &'a GrowGroup) -> Reply<'a, ()> {
+        Box::pin(self.order(at, |succession| succession.grow(order)))
+    }
+
+    fn pass_lead<'a>(&'a self, at: Place, order: &'a PassLead) -> Reply<'a, ()> {
+        Box::pin(self.order(at, |succession| succession.pass_lead(order)))
+    }
+
+    fn split_partition<'a>(&'a self, at: Place, order: &'a SplitPartition) -> Reply<'a, Parted> {
+        Box::pin(async move {
+            let machine = self.reach(at).await?;
+            let parted = orders::split_partition(&machine.shard, order, SECOND).await;
+            parted.map_err(|unfinished| unfinished.at(at))
+        })
+    }
+
+    fn take_back<'a>(&'a self, at: Place, asked: &'a TakeBack) -> Reply<'a, ()> {
+        if self.network.are_leaders_busy.get() {
+            let message = "it is busy".to_owned();
+            return Box::pin(ready(Err(CallError::Refused { place: at, message })));
+        }
+        Box::pin(self.order(at, |succession| succession.take_back(asked)))
+    }
+
+    fn renew_settings<'a>(&'a self, at: Place, order: &'a RenewSettings) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let machine = self.reach(at).await?;
+            let renewed = orders::renew_settings(&machine.shard, order, SECOND).await;
+            renewed.map_err(|error| CallError::Refused { place: at, message: error.to_string() })
+        })
+    }
+
+    fn renew_duties<'a>(&'a self, at: Place, order: &'a RenewDuties<'a>) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let machine = self.reach(at).await?;
+            let renewed = orders::renew_duties(&machine.shard, order, SECOND).await;
+            renewed.map_err(|error| CallError::Refused { place: at, message: error.to_string() })
+        })
+    }
+
+    fn ask_feed<'a>(&'a self, at: Place, asked: &'a AskFeed) -> Reply<'a, FeedState> {
+        Box::pin(async move {
+            let machine = self.reach(at).await?;
+            let state = orders::feed_state(&machine.shard, asked);
+            state.map_err(|error| CallError::Refused { place: at, message: error.to_string() })
+        })
+    }
+
+    fn ask_member<'a>(&'a self, at: Place, question: &'a PartitionState) -> Reply<'a, Option<MemberState>> {
+        Box::pin(async move {
+            let machine = self.reach(at).await?;
+            Ok(orders::member_state(&machine.shard, question.partition, question.generation))
+        })
+    }
+
+    fn partition_row(&self, id: PartitionId) -> Reply<'_, Option<Vec<u8>>> {
+        Box::pin(async move {
+            let machines: Vec<Rc<Machine>> = self.network.machines.borrow().values().cloned().collect();
+            let mut holders = machines.iter().filter_map(|machine| machine.serving(PartitionId::CATALOGUE));
+            let leader = holders.find(|holder| holder.serves());
+            let leader = leader.ok_or(CallError::Unknown { place: self.own })?;
+            let refused = |message: String| CallError::Refused { place: self.own, message };
+            let found = leader.get(&partition_key(id)).await.map_err(|error| refused(error.to_string()))?;
+            Ok(found.map(|stored| stored.to_vec()))
+        })
+    }
+
+    fn archive_up_to<'a>(&'a self, at: Place, order: &'a ArchiveUpTo) -> Reply<'a, ()> {
+        Box::pin(async move { self.network.archive.take(at, &self.reach(at).await?.shard, order) })
+    }
+
+    fn begin_with_content<'a>(&'a self, at: Place, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
+        Box::pin(async move { self.network.archive.give(at, &self.reach(at).await?.shard, order).await })
+    }
+
+    fn ask_archive(&self, at: Place) -> Reply<'_, ArchiveState> {
+        Box::pin(async move { self.reach(at).await.and_then(|_| self.network.archive.state(at)) })
+    }
+}
+
+impl Machine {
+    /// The health that it reports.
+    pub fn health(&self) -> ShardHealth {
+        self.monitor.borrow_mut().sample(&self.shard, self.runtime.now_ns()).health.clone()
+    }
+
+    /// The member of a partition here, whatever its generation.
+    pub fn serving(&self, id: PartitionId) -> Option<Rc<TestPartition>> {
+        self.shard.partitions().into_iter().find(|partition| partition.row().id == id)
+    }
+
+    /// Sets the control plane to work if the catalogue is here.
+    fn start_control(&self, own: Place) {
+        let Some(partition) = self.serving(PartitionId::CATALOGUE) else { return };
+        let former = self.control.borrow().clone();
+        if former.as_ref().is_some_and(|former| former.is_beside(&partition)) {
+            return;
+        }
+        former.into_iter().for_each(|former| former.close());
+        let parts = ControlParts {
+            runtime: self.runtime.clone(),
+            shard: self.shard.clone(),
+            members: self.port.clone(),
+            succession: self.succession.clone(),
+            nodes: self.nodes.clone(),
+            own,
+            cluster: ClusterId(1),
+            replace_after: Box::new(|| REPLACE_AFTER),
+        };
+        let control = Rc::new(Control::new(parts, partition));
+        self.runtime.spawn(control.clone().run());
+        self.control.replace(Some(control));
+    }
+}
+
+/// Nodes, numbered from 1, in three zones by turns. The first three hold the catalogue.
+pub struct Cluster {
+    pub runtime: TestRuntime,
+    pub network: Rc<Network>,
+    disks: BTreeMap<u32, MemoryDisk>,
+    /// Something to wait with: the disks of nodes need no help.
+    disk: MemoryDisk,
+}
+
+impl Drop for Cluster {
+    /// Tasks and nodes hold each other.
+    fn drop(&mut self) {
+        self.network.machines.borrow_mut().clear();
+        self.runtime.stop();
+    }
+}
+
+pub fn place(node: u32) -> Place {
+    Place { node: NodeId(node), shard: ShardId(0) }
+}
+
+/// The zone of a node: two nodes have the same one if their numbers differ by three.
+pub fn zone(node: NodeId) -> u32 {
+    node.0 % 3
+}
+
+fn address(node: u32) -> NodeAddress {
+    let (id, host) = (NodeId(node), "127.0.0.1".to_owned());
+    NodeAddress { id, zone: format!("zone {}", zone(id)), host, port_base: 7000 + node as u16, shards: 1 }
+}
+
+impl Cluster {
+    /// A cluster of so many nodes, whose catalogue is founded with this many members.
+    pub fn new(nodes: u32, founders: u32) -> Cluster {
+        let runtime = TestRuntime::new(1);
+        let network = Rc::new(Network {
+            runtime: runtime.clone(),
+            machines: RefCell::default(),
+            cut_off: Cell::new(None),
+            uninformed: Cell::new(None),
+            slow: Cell::new(None),
+            are_leaders_busy: Cell::new(false),
+            ordered: RefCell::default(),
+            archive: Archive::default(),
+        });
+        let (disks, disk) = (BTreeMap::new(), MemoryDisk::automatic());
+        let mut cluster = Cluster { runtime, network, disks, disk };
+        let seat = |node| Seat { member: MemberId(node), kind: MemberKind::Storage, place: place(node) };
+        let seats: Vec<Seat> = (1..=founders).map(seat).collect();
+        let row = PartitionRow::catalogue(seats.clone());
+        let stored = encode_item(&row.to_attributes());
+        for node in 1..=nodes {
+            cluster.start(node);
+            if let Some(&founder) = seats.iter().find(|seat| seat.place == place(node)) {
+                let machine = cluster.machine(node);
+                let founded = machine.shard.create_member(row.id, &stored, &seats, founder.into());
+                cluster.run(founded).unwrap();
+                machine.start_control(place(node));
+            }
+        }
+        (1..=nodes).for_each(|node| cluster.join(node));
+        cluster
+    }
+
+    pub fn machine(&self, node: u32) -> Rc<Machine> {
+        self.network.machine(NodeId(node)).unwrap()
+    }
+
+    pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime.block_on(&self.disk, future)
+    }
+
+    pub fn pass(&self, duration: Duration) {
+        self.runtime.pass(&self.disk, duration);
+    }
+
+    /// Lets time pass until something holds, at most for this long; yields how long it took.
+    pub fn until(&self, patience: Duration, holds: impl Fn(&Cluster) -> bool) -> Option<Duration> {
+        let step = Duration::from_millis(50);
+        let steps = patience.as_millis() / step.as_millis();
+        (0..=steps as u32).map(|count| step * count).find(|_| {
+            let is_so = holds(self);
+            if !is_so {
+                self.pass(step);
+            }
+            is_so
+        })
+    }
+
+    /// Starts a node on what its disk holds.
+    pub fn start(&mut self, node: u32) {
+        let (own, disk) = (place(node), self.disks.entry(node).or_insert_with(MemoryDisk::automatic).clone());
+        let runtime = self.runtime.begin_life();
+        let (engine, recovery) = open_engine(&runtime, &disk, small_engine(own, 8 << 20));
+        let port = Rc::new(Port { network: self.network.clone(), own });
+        let core = CoreConfig::new(own, port.clone());
+        let shard = Rc::new(Shard::open(engine, runtime.clone(), core, &recovery).unwrap());
+        let known = self.disks.keys().map(|&node| address(node)).collect();
+        let nodes = Rc::new(Nodes::new(known, (1..=3).map(place).collect()));
+        let succession = Succession::new(runtime.clone(), shard.clone(), port.clone(), nodes.clone(), own);
+        let (succession, control) = (Rc::new(succession), RefCell::default());
+        let monitor = RefCell::new(Monitor::new(own, &shard, runtime.now_ns()));
+        let machine = Rc::new(Machine { shard, succession, control, monitor, nodes, port, runtime });
+        self.network.machines.borrow_mut().insert(node, machine.clone());
+        machine.start_control(own);
+        self.set_to_work(&machine, own);
+    }
+
+    /// What a node does for as long as it runs.
+    fn set_to_work(&self, machine: &Rc<Machine>, own: Place) {
+        let succession = machine.succession.clone();
+        machine.runtime.spawn(async move { stand_in_for_failed(&succession).await });
+        let succession = machine.succession.clone();
+        machine.runtime.spawn(async move { see_to_strangers(&succession).await });
+        let (this, network) = (machine.clone(), self.network.clone());
+        machine.runtime.spawn(async move {
+            let ask = |at: Place, report: Rc<ShardReport>| {
+                let machine = network.reach(own.node, at.node);
+                let control = machine.and_then(|machine| machine.control.borrow().clone());
+                let (message, monitor) =
+                    (HealthReport { report: (*report).clone(), health: this.health() }, &this.monitor);
+                async move {
+                    let Some(control) = control else { return Told::Elsewhere(None) };
+                    control.hear_health(&message).await.map(|answer| monitor.borrow_mut().hear(answer)).into()
+                }
+            };
+            let (reporter, is_heard) = (Reporter::new(own, 1), Cell::new(false));
+            report(&this.runtime, &this.shard, &this.nodes, reporter, || 1 << 30, ask, &is_heard).await;
+        });
+    }
+
+    /// From now on no file of a node can grow.
+    pub fn fill_disk(&self, node: u32) {
+        self.disks[&node].set_full(true);
+    }
+
+    /// Ends a node at once.
+    pub fn kill(&mut self, node: u32) {
+        let machine = self.network.machines.borrow_mut().remove(&node).unwrap();
+        machine.runtime.end_life();
+        let disk = self.disks.get_mut(&node).unwrap();
+        *disk = disk.cut_power(|_, _, _| true);
+        disk.set_automatic(true);
+        // Its tasks notice that they are over, and let go of it.
+        self.pass(DELAY);
+    }
+
+    /// The control plane beside the leader of the catalogue.
+    pub fn control(&self) -> Rc<Control> {
+        let leads = |cluster: &Cluster| cluster.leading().is_some();
+        assert!(self.until(10 * SECOND, leads).is_some(), "nobody leads the catalogue");
+        self.leading().unwrap()
+    }
+
+    fn leading(&self) -> Option<Rc<Control>> {
+        let machines = self.network.machines.borrow();
+        let leader = machines.values().find(|machine| {
+            machine.serving(PartitionId::CATALOGUE).is_some_and(|partition| partition.serves())
+        });
+        leader?.control.borrow().clone()
+    }
+
+    /// Has a node join the cluster.
+    pub fn join(&self, node: u32) {
+        self.join_for(node, None);
+    }
+
+    /// Has a node join the cluster, in the place of another one if that is named.
+    pub fn join_for(&self, node: u32, replaces: Option<NodeId>) {
+        let message = RegisterNode { node: address(node), store: node.into(), replaces };
+        let frame = frame::open(encode(&message, 0, 0)).unwrap();
+        let message = decode::<RegisterNode>(&frame).unwrap();
+        self.run(self.control().register_node(message)).unwrap();
+    }
+
+    /// Creates a table; it has a partition for each node.
+    pub fn create_table(&self, name: &str) {
+        self.create_table_within(10 * SECOND, name);
+    }
+
+    /// The same, but waits no longer than this until its groups are made.
+    pub fn create_table_within(&self, patience: Duration, name: &str) {
+        let partition = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
+        let table = CreateTable {
+            name: name.to_owned(),
+            schema: KeySchema { partition, sort: None },
+            billing: Billing::OnDemand,
+            deletion_protection: false,
+            tags: Vec::new(),
+        };
+        let frame = frame::open(encode(&table, 0, 0)).unwrap();
+        let table = decode::<CreateTable>(&frame).unwrap();
+        self.run(self.control().create_table(table, SettingsChange::default(), patience)).unwrap();
+    }
+
+    /// The partitions whose groups have a leader, with their members as it knows them.
+    pub fn groups(&self) -> BTreeMap<PartitionId, Vec<Seat>> {
+        let machines = self.network.machines.borrow();
+        let led = machines.values().flat_map(|machine| machine.shard.led());
+        let sure = led.filter(|partition| partition.serves());
+        sure.map(|partition| (partition.row().id, partition.redirect().members.seats().collect())).collect()
+    }
+
+    /// Whether the catalogue has a row of a partition.
+    pub fn has_row(&self, id: PartitionId) -> bool {
+        let machine = self.machine(self.leader(PartitionId::CATALOGUE));
+        self.run(machine.port.partition_row(id)).unwrap().is_some()
+    }
+
+    /// The row of a partition, if there is one and somebody leads the catalogue.
+    pub fn row(&self, id: PartitionId) -> Option<PartitionRow> {
+        let catalogue = self.machine(self.led_by(PartitionId::CATALOGUE)?).serving(PartitionId::CATALOGUE)?;
+        let stored = self.run(catalogue.get(&partition_key(id))).ok()??;
+        Some(PartitionRow::from_attributes(&ItemView::check(&stored).unwrap().to_attributes()).unwrap())
+    }
+
+    /// What nodes have of the halves of a partition, by id.
+    pub fn halves(&self, whole: PartitionId) -> BTreeSet<PartitionId> {
+        let machines = self.network.machines.borrow();
+        let partitions = machines.values().flat_map(|machine| machine.shard.partitions());
+        let halves = partitions.filter(|partition| partition.row().parent == Some(whole));
+        halves.map(|partition| partition.row().id).collect()
+    }
+
+    /// The node that leads a group.
+    pub fn leader(&self, id: PartitionId) -> u32 {
+        self.led_by(id).unwrap()
+    }
+
+    /// The node that leads a group, if one does for certain.
+    pub fn led_by(&self, id: PartitionId) -> Option<u32> {
+        let machines = self.network.machines.borrow();
+        machines.iter().find_map(|(&node, machine)| machine.serving(id)?.serves().then_some(node))
+    }
+
+    /// Has the leader of a group begin to replace a member, without the control plane.
+    pub fn replace(&self, partition: PartitionId, lost: &Seat, to: Place, kind: MemberKind) {
+        let order = ReplaceMember { partition, generation: GENERATION, lost: lost.member, to, kind };
+        let begun = self.machine(self.leader(partition)).succession.replace(&order);
+        assert!(matches!(begun, Err(Unfinished::UnderWay(_))), "{begun:?}");
+    }
+
+    /// Lets time pass until a node has a member of a partition, and hardly longer; yields which one.
+    pub fn until_made(&self, partition: PartitionId, at: Place) -> MemberId {
+        let made = (0..10_000).find_map(|_| {
+            self.pass(DELAY / 2);
+            self.machine(at.node.0).serving(partition)
+        });
+        made.unwrap().member()
+    }
+
+    /// Whether no leader is changing the members of its group.
+    pub fn is_idle(&self) -> bool {
+        self.network.machines.borrow().values().all(|machine| machine.succession.is_idle())
+    }
+
+    /// How many groups may still need members that were replaced.
+    pub fn unsettled(&self) -> usize {
+        self.network.machines.borrow().values().map(|machine| machine.shard.unsettled().len()).sum()
+    }
+
+    /// Members of groups on a node, whether their groups count them or not.
+    pub fn held(&self, node: u32) -> usize {
+        self.machine(node).shard.partition_count()
+    }
+}

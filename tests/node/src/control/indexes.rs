@@ -1,0 +1,159 @@
+//! Global indexes of a table that is there: added, filled, and deleted.
+
+use crate::control::duties::{HIDDEN, TABLE, index, lose_control_in, received, with_index};
+use crate::control::world::{PATIENCE, World, place};
+use evenkeel_host::Runtime;
+use evenkeel_model::PartitionId;
+use evenkeel_model::catalogue::duties::IndexStatus;
+use evenkeel_model::catalogue::{Duties, PartitionRow, partition_key};
+use evenkeel_wire::decode;
+use evenkeel_wire::message::{
+    Billing, IndexChange, ShardWishes, SplitReason, SplitWish, UpdateFullTable, UpdateTable,
+};
+
+fn change(index: IndexChange) -> UpdateFullTable {
+    UpdateFullTable { index: Some(index), ..UpdateFullTable::default() }
+}
+
+fn adding(name: &str) -> UpdateFullTable {
+    change(IndexChange::Create(index(name).encode()))
+}
+
+fn deleting(name: &str) -> UpdateFullTable {
+    change(IndexChange::Delete(name.to_owned()))
+}
+
+impl World {
+    /// A table of partitions 2 and 3, to which an index was added that only the first of them has filled.
+    fn with_slow_index() -> World {
+        let world = World::apart();
+        world.make(&Duties::default());
+        world.node.groups.are_slow.set(true);
+        world.fill_from(2);
+        let answered = world.update(adding("byItem")).map(|table| table.duties.global[0].status);
+        assert_eq!(answered, Ok(IndexStatus::Creating));
+        world.wait();
+        assert_eq!(world.index_statuses(), [IndexStatus::Backfilling]);
+        world
+    }
+
+    /// A partition sends the index its last items.
+    fn fill_from(&self, partition: u64) {
+        self.node.groups.filled.borrow_mut().insert(PartitionId(partition));
+    }
+
+    /// Lets some more time pass than lies between two looks at an index.
+    fn wait(&self) {
+        self.pass();
+        self.pass();
+    }
+
+    fn index_statuses(&self) -> Vec<IndexStatus> {
+        let table = self.table(TABLE).expect("it was made");
+        table.duties.global.iter().map(|index| index.status).collect()
+    }
+
+    fn partition_rows(&self) -> impl Iterator<Item = PartitionRow> {
+        let rows = (1..20).filter_map(move |id| self.row(&partition_key(PartitionId(id))));
+        rows.map(|row| PartitionRow::from_attributes(&row).expect("the control plane wrote it"))
+    }
+}
+
+#[test]
+fn an_index_is_active_once_each_partition_has_filled_it_and_nothing_else_is_begun_before() {
+    let world = World::with_slow_index();
+    let under_way = "an index of table orders is being created or deleted; wait for that to finish";
+    assert_eq!(world.update(adding("byOther")).map(drop), Err(under_way.to_owned()));
+    let deleted = world.run(world.control.delete_table(TABLE, PATIENCE));
+    assert_eq!(deleted.map_err(|error| error.to_string()), Err(under_way.to_owned()));
+    world.fill_from(3);
+    world.wait();
+    assert!(world.has_index());
+
+    let refused = world.update(adding("byItem")).map(drop);
+    assert_eq!(refused, Err("Attempting to create an index which already exists".to_owned()));
+    world.update(adding("byOther")).unwrap();
+    world.wait();
+    assert_eq!(world.index_statuses(), [IndexStatus::Active; 2]);
+}
+
+#[test]
+fn an_index_that_is_being_filled_can_be_deleted() {
+    let world = World::with_slow_index();
+    let refused = world.update(deleting("byOther")).map(drop);
+    let text = "Cannot delete an index that is not a GlobalSecondaryIndex: byOther";
+    assert_eq!(refused, Err(text.to_owned()));
+    world.update(deleting("byItem")).unwrap();
+    world.wait();
+    assert!(!world.has_index());
+}
+
+#[test]
+fn both_halves_of_a_partition_that_was_split_have_to_fill_an_index() {
+    let world = World::with_slow_index();
+    let whole = world.partition_rows().find(|row| row.id == PartitionId(3)).unwrap();
+    let wish = SplitWish {
+        partition: whole.id,
+        generation: whole.generation,
+        key: [&whole.lower[..], &[1]].concat(),
+        reason: SplitReason::Size,
+    };
+    world.control.hear_wishes(&ShardWishes { place: place(0), wishes: vec![wish] }).unwrap();
+    world.wait();
+    let halves: Vec<u64> =
+        world.partition_rows().filter(|row| row.parent == Some(whole.id)).map(|row| row.id.0).collect();
+    assert_eq!(halves.len(), 2);
+    for half in halves {
+        assert_eq!(world.index_statuses(), [IndexStatus::Backfilling]);
+        world.fill_from(half);
+        world.wait();
+    }
+    assert_eq!(world.index_statuses(), [IndexStatus::Active]);
+}
+
+#[test]
+fn an_index_is_paid_for_like_its_table_or_as_is_said_of_it() {
+    let world = World::apart();
+    world.make(&with_index());
+    let pay = |billing, named: Option<(&str, u64)>| {
+        let change = UpdateTable { billing, ..UpdateTable::default() };
+        let named = named.into_iter();
+        let billings = named.map(|(name, units)| (name.to_owned(), Billing::Provisioned(units, 1))).collect();
+        world.update(UpdateFullTable { change, billings, ..UpdateFullTable::default() })?;
+        let units = [TABLE, HIDDEN].map(|name| world.table(name).and_then(|table| table.throughput));
+        Ok::<_, String>(units.map(|units| units.map(|units| units.read_units)))
+    };
+    let provisioned = Some(Billing::Provisioned(5, 5));
+    assert_eq!(pay(provisioned, None), Ok([Some(5), Some(5)]));
+    assert_eq!(pay(None, Some(("byItem", 7))), Ok([Some(5), Some(7)]));
+    assert_eq!(pay(Some(Billing::Provisioned(6, 6)), None), Ok([Some(6), Some(7)]));
+    assert_eq!(pay(Some(Billing::OnDemand), None), Ok([None, None]));
+    let unknown = pay(provisioned, Some(("byOther", 7)));
+    assert_eq!(unknown, Err("table orders has no global index byOther".to_owned()));
+}
+
+/// Changes the table on the life of the control plane.
+fn begin(world: &World, asked: UpdateFullTable) {
+    let change = UpdateTable { name: TABLE.to_owned(), ..asked.change };
+    let (control, asked) = (world.control.clone(), received(&UpdateFullTable { change, ..asked }));
+    world.life.spawn(async move {
+        let asked = decode::<UpdateFullTable>(&asked).expect("it was written here");
+        let updated = control.update_full_table(asked, PATIENCE).await;
+        assert!(updated.is_ok(), "{updated:?}");
+    });
+}
+
+#[test]
+fn an_index_is_added_or_not_whenever_the_control_plane_is_lost() {
+    let prepare = |world: &World| drop(world.make(&Duties::default()));
+    let add = |world: &World| begin(world, adding("byItem"));
+    assert_eq!(lose_control_in(prepare, add, World::has_index), (false, true));
+}
+
+#[test]
+fn an_index_is_deleted_whenever_the_control_plane_is_lost() {
+    let prepare = |world: &World| drop(world.make(&with_index()));
+    let delete = |world: &World| begin(world, deleting("byItem"));
+    let is_gone = |world: &World| !world.has_index();
+    assert_eq!(lose_control_in(prepare, delete, is_gone), (true, true), "the first entry decides it");
+}

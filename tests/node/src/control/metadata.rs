@@ -1,0 +1,258 @@
+//! Maps of all tables and partitions on four nodes, three of which hold the catalogue, while answers are lost.
+
+use crate::control::cluster::{Cluster, SECOND, TestPartition, TestShard, place};
+use evenkeel_control::metadata::{Keeper, LedGroups, Sources};
+use evenkeel_control::{CallError, Nodes, Reply};
+use evenkeel_host::Runtime;
+use evenkeel_host::memory::TestRuntime;
+use evenkeel_metadata::{Comparison, Map};
+use evenkeel_model::catalogue::{sequence_key, table_key};
+use evenkeel_model::{PartitionId, Place, ShardId, Slot, TableId};
+use evenkeel_wire::message::{AskLed, CompareMaps, Led, MapPart, MapsCompared};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+const NODES: u32 = 4;
+/// The node that has no copy of the catalogue.
+const ELSEWHERE: u32 = 4;
+const DELAY: Duration = Duration::from_micros(200);
+
+type TestKeeper = Keeper<TestRuntime>;
+
+/// What the nodes have, and what is lost between them.
+struct Maps {
+    runtime: TestRuntime,
+    shards: BTreeMap<u32, Rc<TestShard>>,
+    led: BTreeMap<u32, LedGroups>,
+    keepers: RefCell<BTreeMap<u32, Weak<TestKeeper>>>,
+    /// Of so many answers one is lost; none if 0.
+    losses: Cell<u64>,
+    /// Only this node hears from leaders.
+    hearer: Cell<Option<u32>>,
+    are_words_compared: Cell<bool>,
+    /// How often the leader of the catalogue was asked how far it is.
+    latest: Cell<u32>,
+}
+
+/// The way from one node to the others.
+struct Port {
+    maps: Rc<Maps>,
+    own: u32,
+}
+
+fn catalogue(shard: &TestShard) -> Option<Rc<TestPartition>> {
+    shard.partitions().into_iter().find(|partition| partition.row().id == PartitionId::CATALOGUE)
+}
+
+impl Maps {
+    fn keeper(&self, node: u32) -> Rc<TestKeeper> {
+        self.keepers.borrow()[&node].upgrade().unwrap()
+    }
+
+    /// Whether every map has what the leaders of all groups would say.
+    fn are_true(&self) -> bool {
+        let is_known = |map: &Map, node: u32, group: &TestPartition| {
+            let row = group.row();
+            let known = map.owner(row.table, &row.lower);
+            row.table == TableId::CATALOGUE
+                || known.is_some_and(|known| {
+                    known.word.partition == row.id && known.copies.first() == Some(&place(node))
+                })
+        };
+        (1..=NODES).all(|node| {
+            self.keeper(node).read(|map| {
+                let mut shards = self.shards.iter();
+                shards.all(|(&leader, shard)| shard.led().iter().all(|group| is_known(map, leader, group)))
+            })
+        })
+    }
+
+    /// Whether the maps of two nodes have the same in every part.
+    fn are_equal(&self, one: u32, other: u32) -> bool {
+        [MapPart::Rows, MapPart::Routes, MapPart::Words].into_iter().all(|part| {
+            let question = self.keeper(one).read(|map| Comparison::new(part).question(map, false)).unwrap();
+            let answer = self.keeper(other).read(|map| map.compare(&question, Slot(1)));
+            answer.told.is_empty() && answer.differing.is_empty()
+        })
+    }
+
+    /// Delivers an answer after a while, unless it is lost.
+    async fn deliver<T>(&self, at: Place, answer: Option<T>) -> Result<T, CallError> {
+        self.runtime.sleep(DELAY).await;
+        let is_lost = self.losses.get() > 0 && self.runtime.random().is_multiple_of(self.losses.get());
+        let reason = "the answer is lost".to_owned();
+        answer.filter(|_| !is_lost).ok_or(CallError::Unreachable { place: at, reason })
+    }
+}
+
+impl Sources for Port {
+    fn compare<'a>(&'a self, at: Place, question: &'a CompareMaps) -> Reply<'a, MapsCompared> {
+        Box::pin(async move {
+            let is_heard = question.part != MapPart::Words || self.maps.are_words_compared.get();
+            let keeper = self.maps.keepers.borrow().get(&at.node.0).and_then(Weak::upgrade);
+            let answer = match keeper.filter(|_| is_heard && at.node.0 != self.own) {
+                Some(keeper) => Some(keeper.compare(question, 4 * SECOND).await),
+                None => None,
+            };
+            self.maps.deliver(at, answer).await
+        })
+    }
+
+    fn led(&self, at: Place, question: AskLed) -> Reply<'_, Led> {
+        Box::pin(async move {
+            let is_heard = self.maps.hearer.get().is_none_or(|hearer| hearer == self.own);
+            let errs = |mistake| self.maps.runtime.errs(mistake);
+            let answer = self.maps.led.get(&at.node.0).filter(|_| is_heard);
+            self.maps.deliver(at, answer.map(|led| led.answer(question, errs))).await
+        })
+    }
+
+    fn latest(&self) -> Reply<'_, Slot> {
+        Box::pin(async move {
+            self.maps.latest.set(self.maps.latest.get() + 1);
+            self.maps.runtime.sleep(DELAY).await;
+            let mut holders = self.maps.shards.values().filter_map(|shard| catalogue(shard));
+            let leader = holders.find(|holder| holder.serves());
+            let leader = leader.ok_or(CallError::Unknown { place: place(self.own) })?;
+            leader.get(&sequence_key()).await.unwrap();
+            Ok(leader.applied())
+        })
+    }
+}
+
+/// A cluster whose nodes keep maps.
+fn cluster() -> (Cluster, Rc<Maps>) {
+    let cluster = Cluster::new(NODES, 3);
+    let runtime = cluster.runtime.clone();
+    let maps = Rc::new(Maps {
+        runtime: runtime.clone(),
+        shards: (1..=NODES).map(|node| (node, cluster.machine(node).shard.clone())).collect(),
+        led: (1..=NODES).map(|node| (node, LedGroups::new(node.into()))).collect(),
+        keepers: RefCell::default(),
+        losses: Cell::default(),
+        hearer: Cell::default(),
+        are_words_compared: Cell::new(true),
+        latest: Cell::default(),
+    });
+    for node in 1..=NODES {
+        let port = Rc::new(Port { maps: maps.clone(), own: node });
+        let nodes = Rc::new(Nodes::new(Vec::new(), (1..=3).map(place).collect()));
+        let keeper = Rc::new(Keeper::new(runtime.clone(), port, nodes));
+        maps.keepers.borrow_mut().insert(node, Rc::downgrade(&keeper));
+        let shard = maps.shards[&node].clone();
+        runtime.spawn(async move { keeper.run(|| catalogue(&shard)).await });
+        let (maps, runtime) = (maps.clone(), runtime.clone());
+        cluster.runtime.spawn(async move {
+            let news = maps.shards[&node].led_news();
+            loop {
+                maps.led[&node].note(&maps.shards[&node], &news, ShardId(0));
+                runtime.sleep(SECOND / 2).await;
+            }
+        });
+    }
+    (cluster, maps)
+}
+
+/// Whether a node's map has a table of this name.
+fn knows(maps: &Maps, node: u32, name: &str) -> bool {
+    maps.keeper(node).read(|map| map.rows(&table_key(name)).next().is_some())
+}
+
+#[test]
+fn every_map_follows_the_catalogue_and_leaders_even_if_answers_are_lost() {
+    let (cluster, maps) = cluster();
+    cluster.create_table("berths");
+    let is_known = |_: &Cluster| (1..=NODES).all(|node| knows(&maps, node, "berths"));
+    assert!(cluster.until(2 * SECOND, is_known).is_some());
+    assert!(cluster.until(3 * SECOND, |_| maps.are_true()).is_some());
+    assert!((1..=NODES).all(|node| maps.keeper(node).is_whole()));
+
+    maps.losses.set(3);
+    for name in ["boats", "buoys", "captains"] {
+        cluster.create_table(name);
+    }
+    cluster.run(cluster.control().delete_table("berths", 10 * SECOND)).unwrap();
+    for node in 1..=NODES {
+        cluster.machine(node).shard.hand_over();
+    }
+    let is_calm = |_: &Cluster| {
+        let are_equal = (1..NODES).all(|node| maps.are_equal(node, node + 1));
+        are_equal && !knows(&maps, ELSEWHERE, "berths") && maps.are_true()
+    };
+    assert!(cluster.until(20 * SECOND, is_calm).is_some());
+    assert_eq!(maps.keeper(ELSEWHERE).read(|map| map.table_count()), 3);
+}
+
+#[test]
+fn a_new_leader_is_known_to_all_if_either_way_to_hear_of_it_is_open() {
+    for is_told in [true, false] {
+        let (cluster, maps) = cluster();
+        cluster.create_table("berths");
+        assert!(cluster.until(10 * SECOND, |_| maps.are_true()).is_some());
+        maps.are_words_compared.set(!is_told);
+        maps.hearer.set((!is_told).then_some(1));
+        let before = maps.keeper(ELSEWHERE).counts();
+        assert!((1..=NODES).map(|node| cluster.machine(node).shard.hand_over()).sum::<usize>() > 0);
+        cluster.pass(SECOND);
+        assert!(cluster.until(30 * SECOND, |_| maps.are_true()).is_some());
+        let counts = maps.keeper(ELSEWHERE).counts();
+        assert_eq!((counts.words > before.words, counts.mended > before.mended), (is_told, !is_told));
+    }
+}
+
+#[test]
+fn whoever_must_be_sure_knows_a_table_at_once_and_shares_the_question() {
+    let (cluster, maps) = cluster();
+    assert!(cluster.until(2 * SECOND, |_| maps.keeper(ELSEWHERE).is_whole()).is_some());
+    cluster.create_table("berths");
+    cluster.run(maps.keeper(ELSEWHERE).until_sure()).unwrap();
+    assert!(knows(&maps, ELSEWHERE, "berths"));
+
+    let (asked, sure) = (maps.latest.get(), Rc::new(Cell::new(0)));
+    for _ in 0..10 {
+        let (keeper, sure) = (maps.keeper(ELSEWHERE), sure.clone());
+        cluster.runtime.spawn(async move {
+            keeper.until_sure().await.unwrap();
+            sure.set(sure.get() + 1);
+        });
+    }
+    cluster.pass(SECOND);
+    assert_eq!(
+        (sure.get(), maps.latest.get() - asked),
+        (10, 2),
+        "the first one asks, and the next one for all others"
+    );
+}
+
+#[test]
+fn a_map_that_nobody_keeps_any_more_says_so() {
+    let (cluster, maps) = cluster();
+    let keeper = maps.keeper(ELSEWHERE);
+    assert!(cluster.until(2 * SECOND, |_| keeper.is_whole()).is_some());
+    keeper.close();
+    cluster.create_table("berths");
+    cluster.pass(SECOND);
+    assert!(matches!(cluster.run(keeper.until_sure()), Err(CallError::Unreachable { .. })));
+    assert!(!knows(&maps, ELSEWHERE, "berths") && knows(&maps, 1, "berths"));
+}
+
+#[test]
+fn a_question_that_waits_does_not_hold_up_a_keeper_that_is_closed() {
+    let (cluster, maps) = cluster();
+    let (keeper, is_answered) = (maps.keeper(ELSEWHERE), Rc::new(Cell::new(false)));
+    assert!(cluster.until(2 * SECOND, |_| keeper.is_whole()).is_some());
+    // There are no tables, so nothing will differ.
+    let question = keeper.read(|map| Comparison::new(MapPart::Routes).question(map, true)).unwrap();
+    let (asked, answered) = (keeper.clone(), is_answered.clone());
+    cluster.runtime.spawn(async move {
+        asked.compare(&question, 60 * SECOND).await;
+        answered.set(true);
+    });
+    cluster.pass(SECOND);
+    assert!(!is_answered.get());
+    keeper.close();
+    cluster.pass(SECOND / 10);
+    assert!(is_answered.get());
+}

@@ -1,0 +1,464 @@
+//! Tables in an archive: cuts through all their partitions, recovery to a point in time, and tables that begin with what is
+//! there. Whoever leads the catalogue may be lost at any moment.
+
+use crate::control::cluster::archive::{LACKING, TAKING_IN};
+use crate::control::cluster::{Cluster, REPLACE_AFTER, SECOND, TestPartition, place, zone};
+use evenkeel_control::ControlError;
+use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::{
+    PartitionRow, Restored, SettingsChange, TableRow, TableStatus, loaders, origin_key, partitions_prefix,
+    table_key,
+};
+use evenkeel_model::{
+    Attributes, Generation, ItemView, KeyAttribute, KeySchema, KeyType, Part, PartitionId, TableId,
+    Timestamp, key,
+};
+use evenkeel_partition::RangeRequest;
+use evenkeel_wire::message::{
+    Billing, CreateTable, Recovery, RecoveryChange, RestoreTable, ShardWishes, SplitReason, SplitWish,
+    TableCut,
+};
+use evenkeel_wire::{Frame, decode, encode, frame};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+const TABLE: &str = "orders";
+const COPY: &str = "orders-again";
+const RESTORED: Restored = Restored { source: TableId(1), at_ms: 7 };
+
+/// Nodes that keep an archive, and a table with a partition for each.
+fn with_table(nodes: u32) -> Cluster {
+    let cluster = Cluster::new(nodes, 3);
+    cluster.network.archive.is_kept.set(true);
+    cluster.pass(3 * SECOND);
+    cluster.create_table(TABLE);
+    let are_led = |cluster: &Cluster| cluster.groups().len() == 1 + nodes as usize;
+    assert!(cluster.until(PATIENCE, are_led).is_some());
+    cluster
+}
+
+/// The member that leads the catalogue, if one does for certain.
+fn catalogue(cluster: &Cluster) -> Option<Rc<TestPartition>> {
+    cluster.machine(cluster.led_by(PartitionId::CATALOGUE)?).serving(PartitionId::CATALOGUE)
+}
+
+fn attributes(stored: &[u8]) -> Attributes {
+    ItemView::check(stored).unwrap().to_attributes()
+}
+
+fn table(cluster: &Cluster, name: &str) -> Option<TableRow> {
+    let stored = cluster.run(catalogue(cluster)?.get(&table_key(name))).ok()??;
+    Some(TableRow::from_attributes(&attributes(&stored)).unwrap())
+}
+
+/// Whether a table is open.
+fn is_open(cluster: &Cluster, name: &str) -> bool {
+    table(cluster, name).is_some_and(|table| table.status == TableStatus::Active)
+}
+
+/// The rows of partitions that have begun with content, or shall; nothing if nobody leads the catalogue.
+fn begun(cluster: &Cluster) -> Option<Vec<PartitionRow>> {
+    let lower = partitions_prefix();
+    let upper = key::successor(&lower).unwrap();
+    let request = RangeRequest {
+        lower: &lower,
+        upper: Some(&upper),
+        items_max: 1000,
+        bytes_max: 1 << 20,
+        ..RangeRequest::all()
+    };
+    let page = cluster.run(catalogue(cluster)?.range(request)).ok()?;
+    let rows = page.items.iter().map(|(_, row)| PartitionRow::from_attributes(&attributes(row)).unwrap());
+    Some(rows.filter(|row| row.generation == Generation::WITH_CONTENT).collect())
+}
+
+fn cut(cluster: &Cluster) -> TableCut {
+    cluster.run(cluster.control().cut_table(TABLE, None, PATIENCE)).unwrap()
+}
+
+/// The order to make a table of these parts.
+fn order(name: &str, parts: &[Part]) -> Frame {
+    let partition = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
+    let table = CreateTable {
+        name: name.to_owned(),
+        schema: KeySchema { partition, sort: None },
+        billing: Billing::OnDemand,
+        deletion_protection: false,
+        tags: Vec::new(),
+    };
+    let (settings, duties, parts) = (SettingsChange::default(), Vec::new(), parts.to_vec());
+    let order = RestoreTable { table, settings, duties, restored: RESTORED, parts };
+    frame::open(encode(&order, 0, 0)).unwrap()
+}
+
+fn restore(
+    cluster: &Cluster,
+    name: &str,
+    parts: &[Part],
+    patience: Duration,
+) -> Result<TableRow, ControlError> {
+    let order = order(name, parts);
+    let order = decode::<RestoreTable>(&order).unwrap();
+    let row = cluster.run(cluster.control().restore_table(order, patience))?;
+    Ok(TableRow::from_attributes(&attributes(&row)).unwrap())
+}
+
+fn recovery(cluster: &Cluster, change: Option<RecoveryChange>) -> Result<Recovery, String> {
+    let control = cluster.control();
+    cluster.run(control.change_recovery(TABLE, change, SECOND)).map_err(|error| error.to_string())
+}
+
+/// The leader of the catalogue ends at once, and starts again later.
+fn lose_leader(cluster: &mut Cluster) {
+    let leader = cluster.leader(PartitionId::CATALOGUE);
+    cluster.kill(leader);
+    cluster.pass(SECOND);
+    cluster.start(leader);
+}
+
+/// Whether the new table is open, and has each partition once, with three copies in three zones.
+fn is_restored(cluster: &Cluster, partitions: usize) -> bool {
+    let (Some(rows), groups) = (begun(cluster), cluster.groups()) else { return false };
+    let is_whole = |row: &PartitionRow| {
+        let zones = groups.get(&row.id).into_iter().flatten().map(|seat| zone(seat.place.node));
+        zones.collect::<BTreeSet<_>>().len() == 3
+    };
+    is_open(cluster, COPY) && rows.len() == partitions && rows.iter().all(is_whole)
+}
+
+#[test]
+fn every_partition_is_in_a_cut_once() {
+    let cluster = with_table(3);
+    let archive = &cluster.network.archive;
+    let ids: Vec<PartitionId> = cluster.groups().into_keys().skip(1).collect();
+    archive.held_up.borrow_mut().insert(ids[1]);
+    let (control, made) = (cluster.control(), Rc::new(RefCell::new(None)));
+    let told = made.clone();
+    cluster.runtime.spawn(async move {
+        let cut = control.cut_table(TABLE, None, PATIENCE).await;
+        told.replace(Some(cut));
+    });
+    cluster.pass(SECOND);
+    assert!(made.borrow().is_none());
+
+    // One of those that are in the cut already, and the one that is not.
+    for id in &ids[..2] {
+        let key = [cluster.row(*id).unwrap().lower, vec![5]].concat();
+        let wish = SplitWish { partition: *id, generation: Generation(1), key, reason: SplitReason::Traffic };
+        cluster.control().hear_wishes(&ShardWishes { place: place(1), wishes: vec![wish] }).unwrap();
+        assert!(cluster.until(PATIENCE, |cluster| cluster.row(*id).is_none()).is_some());
+    }
+    assert!(cluster.until(PATIENCE, |_| made.borrow().is_some()).is_some());
+    let TableCut { time, parts, .. } = made.take().unwrap().unwrap();
+    assert_eq!((parts.len(), parts[0].lower.is_empty(), &parts[3].upper), (4, true, &None));
+    assert!(parts.windows(2).all(|pair| pair[0].upper.as_ref() == Some(&pair[1].lower)), "{parts:?}");
+    let sources: Vec<PartitionId> = parts.iter().map(|part| part.source.partition).collect();
+    assert_eq!((sources[0], sources[3]), (ids[0], ids[2]));
+    assert!(!sources.contains(&ids[1]), "its halves were asked");
+    assert!(sources.iter().all(|id| archive.taken.borrow().contains(&(*id, time))));
+}
+
+#[test]
+fn a_cut_that_takes_long_says_what_it_waits_for_and_goes_on_under_another_leader() {
+    let mut cluster = with_table(3);
+    let last = cluster.groups().into_keys().next_back().unwrap();
+    cluster.network.archive.held_up.borrow_mut().insert(last);
+    let late = cluster.run(cluster.control().cut_table(TABLE, Some(Timestamp(5)), SECOND)).unwrap_err();
+    assert!(matches!(&late, ControlError::UnderWay(text) if text.contains("it is being sent")), "{late}");
+    lose_leader(&mut cluster);
+    cluster.network.archive.held_up.borrow_mut().clear();
+    let made = cluster.run(cluster.control().cut_table(TABLE, Some(Timestamp(5)), PATIENCE)).unwrap();
+    assert_eq!((made.time, made.parts.len()), (Timestamp(5), 3));
+
+    let ahead = Some(Timestamp(cluster.runtime.wall_ns() + 10_000_000_000));
+    let refused = cluster.run(cluster.control().cut_table(TABLE, ahead, SECOND));
+    assert!(matches!(refused, Err(ControlError::Invalid(_))), "{refused:?}");
+    cluster.network.archive.is_kept.set(false);
+    let refused = cluster.run(cluster.control().cut_table(TABLE, None, SECOND));
+    assert!(matches!(refused, Err(ControlError::Unsupported(_))), "{refused:?}");
+}
+
+#[test]
+fn a_restored_table_is_open_once_all_its_copies_are_there() {
+    let cluster = with_table(3);
+    let (archive, parts) = (&cluster.network.archive, cut(&cluster).parts);
+    archive.is_slow.set(true);
+    let begins = restore(&cluster, COPY, &parts, SECOND).unwrap();
+    assert_eq!((begins.status, begins.settings.restored), (TableStatus::Creating, Some(RESTORED)));
+    cluster.pass(3 * SECOND);
+    let state = || cluster.run(cluster.control().ask_restore(COPY)).unwrap();
+    let now = state();
+    assert_eq!((now.partitions, now.loaded, now.whole), (3, 0, 0));
+    assert_eq!((now.bytes_done, now.bytes), (120_000_000, 300_000_000), "{TAKING_IN}");
+    let lines = cluster.run(cluster.control().describe_cluster()).unwrap().waiting;
+    let line = "table orders-again is being restored: 0 of 3 partitions loaded, 0 replicated";
+    assert!(lines.iter().any(|waits| waits == line), "{lines:?}");
+
+    archive.is_slow.set(false);
+    assert!(cluster.until(PATIENCE, |cluster| is_open(cluster, COPY)).is_some());
+    let rows = begun(&cluster).unwrap();
+    let is_whole = |row: &PartitionRow| {
+        let zones = row.replicas.iter().map(|seat| zone(seat.place.node));
+        zones.collect::<BTreeSet<_>>().len() == 3
+    };
+    assert!(rows.len() == 3 && rows.iter().all(is_whole), "{rows:?}");
+    assert_eq!((state().partitions, state().whole), (3, 3));
+    let mut ranges: Vec<_> = rows.iter().map(|row| (row.lower.clone(), row.upper.clone())).collect();
+    ranges.sort();
+    assert!(parts.iter().map(|part| (part.lower.clone(), part.upper.clone())).eq(ranges));
+    let catalogue = catalogue(&cluster).unwrap();
+    for row in rows {
+        assert!(cluster.run(catalogue.get(&origin_key(row.id))).unwrap().is_none());
+    }
+}
+
+#[test]
+fn a_restore_goes_on_whoever_leads_the_catalogue() {
+    // From the first rows to the last member.
+    for milliseconds in [1, 2, 3, 5, 8, 20, 1500, 4000] {
+        let mut cluster = with_table(3);
+        let parts = cut(&cluster).parts;
+        let begins = restore(&cluster, COPY, &parts, Duration::ZERO).unwrap();
+        assert_eq!(begins.status, TableStatus::Creating);
+        cluster.pass(Duration::from_millis(milliseconds));
+        lose_leader(&mut cluster);
+        let is_over = |cluster: &Cluster| is_restored(cluster, 3);
+        assert!(cluster.until(PATIENCE, is_over).is_some(), "after {milliseconds} ms");
+    }
+}
+
+#[test]
+fn nothing_is_left_of_a_restore_whose_leader_was_lost_before_its_table_had_a_row() {
+    for microseconds in [200, 600, 1000, 1500, 2000, 3000] {
+        let mut cluster = with_table(3);
+        let parts = cut(&cluster).parts;
+        let (control, order) = (cluster.control(), order(COPY, &parts));
+        cluster.runtime.spawn(async move {
+            // Its leader is lost, so there may never be an answer.
+            drop(control.restore_table(decode::<RestoreTable>(&order).unwrap(), PATIENCE).await);
+        });
+        cluster.pass(Duration::from_micros(microseconds));
+        lose_leader(&mut cluster);
+        let is_settled = |cluster: &Cluster| match table(cluster, COPY) {
+            Some(_) => is_restored(cluster, 3),
+            None => begun(cluster).is_some_and(|rows| rows.is_empty()),
+        };
+        assert!(cluster.until(PATIENCE, is_settled).is_some(), "after {microseconds} µs");
+    }
+}
+
+/// A node that does not lead the catalogue.
+fn follower(cluster: &Cluster) -> u32 {
+    let leader = cluster.leader(PartitionId::CATALOGUE);
+    (1..=3).find(|node| *node != leader).unwrap()
+}
+
+#[test]
+fn a_restore_that_has_begun_with_three_zones_waits_for_the_one_that_is_lost_and_says_so() {
+    let mut cluster = with_table(3);
+    let parts = cut(&cluster).parts;
+    cluster.network.archive.is_slow.set(true);
+    restore(&cluster, COPY, &parts, Duration::ZERO).unwrap();
+    assert!(begun(&cluster).unwrap().iter().all(|row| row.founders.len() == 1));
+    let away = follower(&cluster);
+    cluster.kill(away);
+    cluster.network.archive.is_slow.set(false);
+    let says_why = |cluster: &Cluster| {
+        let state = cluster.run(cluster.control().ask_restore(COPY));
+        let why = "replication requires running nodes in 3 zones";
+        state.is_ok_and(|state| state.waits.iter().any(|waits| waits == why))
+    };
+    assert!(cluster.until(REPLACE_AFTER / 2, says_why).is_some());
+    assert!(!is_open(&cluster, COPY), "one disk would have all there is");
+    cluster.start(away);
+    assert!(cluster.until(PATIENCE, |cluster| is_restored(cluster, 3)).is_some());
+}
+
+/// Whether these nodes have copies of all restored partitions, with what these begin with.
+fn have_copies(cluster: &Cluster, nodes: &[u32]) -> bool {
+    let has_copy = |node: u32, row: &PartitionRow| {
+        cluster.machine(node).serving(row.id).is_some_and(|copy| copy.shows_content())
+    };
+    begun(cluster).is_some_and(|rows| rows.iter().all(|row| nodes.iter().all(|node| has_copy(*node, row))))
+}
+
+#[test]
+fn a_table_is_restored_while_a_zone_is_away_and_gets_its_third_copies_when_that_is_back() {
+    let mut cluster = with_table(3);
+    let parts = cut(&cluster).parts;
+    let away = follower(&cluster);
+    let others: Vec<u32> = (1..=3).filter(|node| *node != away).collect();
+    cluster.kill(away);
+    cluster.pass(3 * SECOND);
+    cluster.network.archive.is_slow.set(true);
+    let begins = restore(&cluster, COPY, &parts, 3 * SECOND).unwrap();
+    assert_eq!(begins.status, TableStatus::Creating);
+    cluster.network.archive.is_slow.set(false);
+    // Much longer than this the node would be given up.
+    assert!(cluster.until(REPLACE_AFTER / 2, |cluster| is_open(cluster, COPY)).is_some());
+    assert!(have_copies(&cluster, &others), "a majority has all there is");
+    let rows = begun(&cluster).unwrap();
+    let lacks = |row: &PartitionRow| {
+        let unmade = row.replicas.iter().filter(|seat| row.unmade.contains(&seat.member));
+        unmade.map(|seat| seat.place).eq([place(away)])
+    };
+    assert!(rows.len() == 3 && rows.iter().all(lacks), "{rows:?}");
+
+    cluster.start(away);
+    assert!(cluster.until(PATIENCE, |cluster| have_copies(cluster, &[1, 2, 3])).is_some());
+    let are_noted = |rows: Vec<PartitionRow>| rows.iter().all(|row| row.unmade.is_empty());
+    let is_over = |cluster: &Cluster| is_restored(cluster, 3) && begun(cluster).is_some_and(are_noted);
+    assert!(cluster.until(PATIENCE, is_over).is_some(), "{:?}", begun(&cluster));
+}
+
+#[test]
+fn a_restore_with_two_zones_goes_on_whoever_leads_the_catalogue() {
+    for milliseconds in [1, 5, 20, 1000, 2000] {
+        let mut cluster = with_table(3);
+        let parts = cut(&cluster).parts;
+        let away = follower(&cluster);
+        cluster.kill(away);
+        cluster.pass(3 * SECOND);
+        restore(&cluster, COPY, &parts, Duration::ZERO).unwrap();
+        cluster.pass(Duration::from_millis(milliseconds));
+        lose_leader(&mut cluster);
+        let is_open = |cluster: &Cluster| is_open(cluster, COPY);
+        assert!(cluster.until(PATIENCE, is_open).is_some(), "after {milliseconds} ms");
+        cluster.start(away);
+        let is_whole = |cluster: &Cluster| is_restored(cluster, 3) && have_copies(cluster, &[1, 2, 3]);
+        assert!(cluster.until(PATIENCE, is_whole).is_some(), "after {milliseconds} ms");
+    }
+}
+
+#[test]
+fn a_restore_with_two_zones_outlives_a_node_that_was_to_take_content_in() {
+    let mut cluster = with_table(6);
+    let parts = cut(&cluster).parts;
+    let away = follower(&cluster);
+    [away, away + 3].into_iter().for_each(|node| cluster.kill(node));
+    cluster.pass(3 * SECOND);
+    cluster.network.archive.is_slow.set(true);
+    restore(&cluster, COPY, &parts, Duration::ZERO).unwrap();
+    let rows = begun(&cluster).unwrap();
+    let holds = |node: &u32| {
+        rows.iter().any(|row| loaders(&row.founders).iter().any(|one| one.place == place(*node)))
+    };
+    // It does not hold the catalogue.
+    let lost = (4..=6).filter(|node| *node != away + 3).find(holds).unwrap();
+    cluster.kill(lost);
+    let has_moved = |cluster: &Cluster| begun(cluster).is_some_and(|rows| rows.len() > 6);
+    assert!(cluster.until(REPLACE_AFTER + PATIENCE, has_moved).is_some());
+    cluster.network.archive.is_slow.set(false);
+    assert!(cluster.until(PATIENCE, |cluster| is_open(cluster, COPY)).is_some());
+
+    [away, away + 3, lost].into_iter().for_each(|node| cluster.start(node));
+    let is_over = |cluster: &Cluster| is_restored(cluster, 6);
+    assert!(cluster.until(PATIENCE, is_over).is_some(), "{:?}", begun(&cluster));
+}
+
+#[test]
+fn a_founder_that_is_lost_has_a_successor_elsewhere() {
+    let mut cluster = with_table(6);
+    let parts = cut(&cluster).parts;
+    cluster.network.archive.is_slow.set(true);
+    restore(&cluster, COPY, &parts, Duration::ZERO).unwrap();
+    let rows = begun(&cluster).unwrap();
+    assert_eq!(rows.len(), 6);
+    // It does not hold the catalogue.
+    let holds = |node: &u32| rows.iter().any(|row| row.replicas[0].place == place(*node));
+    let lost = (4..=6).find(holds).unwrap();
+    cluster.kill(lost);
+    let has_moved = |cluster: &Cluster| begun(cluster).is_some_and(|rows| rows.len() > 6);
+    assert!(cluster.until(REPLACE_AFTER + PATIENCE, has_moved).is_some());
+    cluster.network.archive.is_slow.set(false);
+    assert!(cluster.until(PATIENCE, |cluster| is_open(cluster, COPY)).is_some());
+    assert!(table(&cluster, COPY).unwrap().is_split, "its partitions do not stand in a row");
+
+    cluster.start(lost);
+    let is_over = |cluster: &Cluster| is_restored(cluster, 6);
+    assert!(cluster.until(PATIENCE, is_over).is_some(), "{:?}", begun(&cluster));
+}
+
+#[test]
+fn a_founder_that_its_core_may_have_forgotten_begins_under_another_number() {
+    let cluster = with_table(3);
+    let parts = cut(&cluster).parts;
+    cluster.network.archive.is_slow.set(true);
+    restore(&cluster, COPY, &parts, Duration::ZERO).unwrap();
+    let lost = begun(&cluster).unwrap().swap_remove(0);
+    let at = lost.replicas[0].place;
+    let is_seen_to = |cluster: &Cluster| cluster.run(cluster.control().rejoin(at, 7)).unwrap();
+    assert!(cluster.until(PATIENCE, is_seen_to).is_some());
+    cluster.network.archive.is_slow.set(false);
+    assert!(cluster.until(PATIENCE, |cluster| is_restored(cluster, 3)).is_some());
+    assert!(!cluster.has_row(lost.id));
+}
+
+#[test]
+fn a_table_goes_if_the_archive_lacks_what_it_should_begin_with() {
+    let cluster = with_table(3);
+    let parts = cut(&cluster).parts;
+    cluster.network.archive.is_lost.set(true);
+    restore(&cluster, COPY, &parts, SECOND).unwrap();
+    let is_gone = |cluster: &Cluster| {
+        table(cluster, COPY).is_none() && begun(cluster).is_some_and(|rows| rows.is_empty())
+    };
+    assert!(cluster.until(PATIENCE, is_gone).is_some());
+    let state = cluster.run(cluster.control().ask_restore(COPY)).unwrap();
+    assert_eq!(state.waits, [format!("the restore was aborted: {LACKING}")]);
+
+    cluster.network.archive.is_lost.set(false);
+    restore(&cluster, COPY, &parts, SECOND).unwrap();
+    assert!(cluster.until(PATIENCE, |cluster| is_restored(cluster, 3)).is_some());
+}
+
+#[test]
+fn a_table_is_restored_under_a_free_name_from_whole_content_and_by_nodes_that_keep_an_archive() {
+    let cluster = with_table(3);
+    let parts = cut(&cluster).parts;
+    let refused = |name: &str, parts: &[Part]| restore(&cluster, name, parts, SECOND).unwrap_err();
+    assert!(matches!(refused(TABLE, &parts), ControlError::Exists(name) if name == TABLE));
+    assert!(matches!(refused(COPY, &parts[1..]), ControlError::Invalid(_)));
+    assert!(matches!(refused(COPY, &[]), ControlError::Invalid(_)));
+    cluster.network.archive.is_kept.set(false);
+    assert!(matches!(refused(COPY, &parts), ControlError::Unsupported(_)));
+    assert!(begun(&cluster).unwrap().is_empty() && table(&cluster, COPY).is_none());
+}
+
+#[test]
+fn a_table_can_be_restored_from_when_on_the_archive_has_had_all_its_partitions() {
+    let mut cluster = with_table(3);
+    let last = cluster.groups().into_keys().next_back().unwrap();
+    let off = Recovery {
+        table: table(&cluster, TABLE).unwrap().id,
+        days: None,
+        earliest_ms: None,
+        latest_ms: None,
+    };
+    assert_eq!(recovery(&cluster, None), Ok(off));
+    cluster.network.archive.held_up.borrow_mut().insert(last);
+    let begins = recovery(&cluster, Some(RecoveryChange::On(Some(7))));
+    assert_eq!(begins, Ok(Recovery { days: Some(7), ..off }));
+    lose_leader(&mut cluster);
+    cluster.network.archive.held_up.borrow_mut().clear();
+    let begins = |now: Recovery| now.earliest_ms.is_some() && now.earliest_ms <= now.latest_ms;
+    let has_begun = |cluster: &Cluster| recovery(cluster, None).is_ok_and(begins);
+    assert!(cluster.until(PATIENCE, has_begun).is_some(), "the next leader goes on");
+    let since_ms = recovery(&cluster, None).unwrap().earliest_ms;
+    let longer = recovery(&cluster, Some(RecoveryChange::On(None))).unwrap();
+    assert_eq!((longer.days, longer.earliest_ms), (Some(7), since_ms), "what was there stays");
+    let windows = |cluster: &Cluster| cluster.run(cluster.control().windows()).unwrap();
+    assert_eq!(windows(&cluster), [(off.table, since_ms.unwrap())]);
+
+    assert_eq!(recovery(&cluster, Some(RecoveryChange::Off)), Ok(off));
+    cluster.pass(SECOND);
+    let again = recovery(&cluster, Some(RecoveryChange::On(None))).unwrap();
+    assert!(again.days == Some(35) && again.earliest_ms > since_ms, "{again:?}");
+    let wrong = recovery(&cluster, Some(RecoveryChange::On(Some(36)))).unwrap_err();
+    assert!(wrong.contains("1 to 35 days"), "{wrong}");
+    cluster.run(cluster.control().delete_table(TABLE, PATIENCE)).unwrap();
+    assert!(windows(&cluster).is_empty());
+}

@@ -1,0 +1,213 @@
+//! Partitions are split as their leaders wish, whoever leads the catalogue meanwhile, and whatever becomes of their table.
+
+use crate::control::cluster::{Cluster, SECOND, TestPartition, place};
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{AttributeValue, Attributes, Generation, MemberKind, PartitionId, Seat, encode_item};
+use evenkeel_wire::message::{ShardWishes, SplitReason, SplitWish};
+use std::rc::Rc;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+/// Every step of a split takes longer than this.
+const MOMENT: Duration = Duration::from_micros(100);
+/// The last bytes of two keys in the partition that is split, and of the key between them that parts it.
+const ENDS: [u8; 2] = [1, 9];
+const MIDDLE: u8 = 5;
+
+/// How far a split has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The row of the partition names its halves.
+    Planned,
+    /// They are there.
+    Split,
+    /// They have rows of their own.
+    Listed,
+}
+
+/// A partition of the only table.
+struct Whole {
+    id: PartitionId,
+    lower: Vec<u8>,
+}
+
+impl Whole {
+    /// A key that it owns.
+    fn key(&self, end: u8) -> Vec<u8> {
+        [self.lower.as_slice(), &[end]].concat()
+    }
+
+    fn wish(&self, end: u8) -> SplitWish {
+        let (partition, generation, key) = (self.id, Generation(1), self.key(end));
+        SplitWish { partition, generation, key, reason: SplitReason::Traffic }
+    }
+
+    /// The rows of its halves, if that is all that the catalogue has of it, and both have three copies.
+    fn halves(&self, cluster: &Cluster) -> Option<[PartitionRow; 2]> {
+        let halves = Vec::from_iter(cluster.halves(self.id));
+        let &[left, right] = halves.as_slice() else { return None };
+        let (rows, groups) = ([cluster.row(left)?, cluster.row(right)?], cluster.groups());
+        let is_copy = |seat: &&Seat| seat.kind == MemberKind::Storage;
+        let is_whole = |row: &PartitionRow| {
+            let copies = groups.get(&row.id).map_or(0, |seats| seats.iter().filter(is_copy).count());
+            row.unmade.is_empty() && copies == 3
+        };
+        (cluster.row(self.id).is_none() && rows.iter().all(is_whole)).then_some(rows)
+    }
+
+    fn stage(&self, cluster: &Cluster) -> Option<Stage> {
+        cluster.led_by(PartitionId::CATALOGUE)?;
+        match cluster.row(self.id) {
+            None => Some(Stage::Listed),
+            Some(row) if row.split.is_none() => None,
+            Some(_) if cluster.halves(self.id).is_empty() => Some(Stage::Planned),
+            Some(_) => Some(Stage::Split),
+        }
+    }
+
+    /// Has it split, and lets time pass until that has come this far, and hardly longer.
+    fn split_until(&self, cluster: &Cluster, stage: Stage) {
+        hear(cluster, vec![self.wish(MIDDLE)]);
+        let is_reached = (0..100_000).any(|_| {
+            cluster.pass(MOMENT);
+            self.stage(cluster) == Some(stage)
+        });
+        assert!(is_reached, "{stage:?}");
+    }
+}
+
+/// Three nodes, and a table of three partitions. One of them has items at both ends.
+fn with_table() -> (Cluster, Whole) {
+    let cluster = Cluster::new(3, 3);
+    cluster.pass(3 * SECOND);
+    cluster.create_table("orders");
+    let are_led = |cluster: &Cluster| cluster.groups().len() == 4;
+    assert!(cluster.until(PATIENCE, are_led).is_some());
+    let id = *cluster.groups().keys().nth(2).expect("that of the catalogue is the first");
+    let whole = Whole { id, lower: cluster.row(id).expect("it was created").lower };
+    for end in ENDS {
+        let written = cluster.run(led(&cluster, id).put(&whole.key(end), &item(end)));
+        assert!(written.is_ok(), "{written:?}");
+    }
+    (cluster, whole)
+}
+
+fn item(end: u8) -> Vec<u8> {
+    let attributes: Attributes = [("id", AttributeValue::B(vec![end]))].into_iter().collect();
+    encode_item(&attributes)
+}
+
+/// The member that leads a group.
+fn led(cluster: &Cluster, id: PartitionId) -> Rc<TestPartition> {
+    cluster.machine(cluster.leader(id)).serving(id).expect("it leads")
+}
+
+/// A shard has wishes.
+fn hear(cluster: &Cluster, wishes: Vec<SplitWish>) {
+    let heard = cluster.control().hear_wishes(&ShardWishes { place: place(1), wishes });
+    assert!(heard.is_ok(), "{heard:?}");
+}
+
+/// Waits until a partition is split, and looks whether the halves have what it had.
+fn check_halves(cluster: &Cluster, whole: &Whole) -> [PartitionRow; 2] {
+    let took = cluster.until(PATIENCE, |cluster| whole.halves(cluster).is_some());
+    assert!(took.is_some(), "{:?}, {:?}", cluster.row(whole.id), cluster.groups());
+    let halves = whole.halves(cluster).expect("they were there a moment ago");
+    let [left, right] = &halves;
+    assert_eq!((&left.lower, &left.upper), (&whole.lower, &Some(whole.key(MIDDLE))));
+    assert_eq!((&right.lower, right.upper.is_some()), (&whole.key(MIDDLE), true));
+    for (half, end) in halves.iter().zip(ENDS) {
+        let found = cluster.run(led(cluster, half.id).get(&whole.key(end)));
+        assert!(found.is_ok_and(|found| found.is_some()), "{half:?}");
+    }
+    halves
+}
+
+#[test]
+fn the_halves_take_the_place_of_a_partition_and_are_led_by_two_nodes() {
+    let (cluster, whole) = with_table();
+    hear(&cluster, vec![whole.wish(MIDDLE)]);
+    let [left, right] = check_halves(&cluster, &whole).map(|half| half.id);
+    let are_apart = |cluster: &Cluster| {
+        cluster.led_by(left).zip(cluster.led_by(right)).is_some_and(|(one, other)| one != other)
+    };
+    assert!(cluster.until(10 * SECOND, are_apart).is_some(), "node {}", cluster.leader(left));
+}
+
+#[test]
+fn a_split_goes_on_when_the_leader_of_the_catalogue_is_lost_however_far_it_has_come() {
+    for stage in [Stage::Planned, Stage::Split, Stage::Listed] {
+        println!("{stage:?}");
+        let (mut cluster, whole) = with_table();
+        whole.split_until(&cluster, stage);
+        let lost = cluster.leader(PartitionId::CATALOGUE);
+        cluster.kill(lost);
+        cluster.pass(5 * SECOND);
+        cluster.start(lost);
+        check_halves(&cluster, &whole);
+    }
+}
+
+#[test]
+fn nothing_is_left_of_a_table_that_is_deleted_while_a_partition_is_split() {
+    for stage in [Stage::Planned, Stage::Split, Stage::Listed] {
+        println!("{stage:?}");
+        let (cluster, whole) = with_table();
+        whole.split_until(&cluster, stage);
+        cluster.run(cluster.control().delete_table("orders", 10 * SECOND)).unwrap();
+        let left = |cluster: &Cluster| {
+            // The ids of the halves follow those of the table and its partitions.
+            let rows = (1..20).filter(|&id| cluster.row(PartitionId(id)).is_some());
+            (rows.collect::<Vec<u64>>(), [1, 2, 3].map(|node| cluster.held(node)))
+        };
+        let only_the_catalogue = (Vec::new(), [1; 3]);
+        let is_tidy = cluster.until(PATIENCE, |cluster| left(cluster) == only_the_catalogue);
+        assert!(is_tidy.is_some(), "{:?}", left(&cluster));
+    }
+}
+
+#[test]
+fn of_two_wishes_for_one_partition_the_first_is_granted() {
+    let (cluster, whole) = with_table();
+    hear(&cluster, vec![whole.wish(MIDDLE), whole.wish(MIDDLE + 1)]);
+    hear(&cluster, vec![whole.wish(MIDDLE - 1)]);
+    check_halves(&cluster, &whole);
+    cluster.pass(3 * SECOND);
+    assert_eq!(cluster.groups().len(), 5);
+}
+
+#[test]
+fn a_wish_that_cannot_be_granted_now_changes_nothing() {
+    let (mut cluster, whole) = with_table();
+    let is_untouched = |cluster: &Cluster| {
+        cluster.pass(2 * SECOND);
+        cluster.row(whole.id).is_some_and(|row| row.split.is_none())
+    };
+    let wish = || whole.wish(MIDDLE);
+    hear(
+        &cluster,
+        vec![
+            SplitWish { key: whole.lower.clone(), ..wish() },
+            SplitWish { key: vec![u8::MAX], ..wish() },
+            SplitWish { generation: Generation(2), ..wish() },
+            SplitWish { partition: PartitionId::CATALOGUE, ..wish() },
+            SplitWish { partition: PartitionId(1000), ..wish() },
+        ],
+    );
+    assert!(is_untouched(&cluster));
+    assert_eq!(cluster.groups().len(), 4);
+
+    let catalogue = cluster.leader(PartitionId::CATALOGUE);
+    let away = catalogue % 3 + 1;
+    cluster.kill(away);
+    cluster.pass(5 * SECOND);
+    hear(&cluster, vec![wish()]);
+    assert!(is_untouched(&cluster), "the group lacks a copy");
+    cluster.start(away);
+    let is_granted = |cluster: &Cluster| {
+        hear(cluster, vec![wish()]);
+        !is_untouched(cluster)
+    };
+    assert!(cluster.until(PATIENCE, is_granted).is_some());
+    check_halves(&cluster, &whole);
+}

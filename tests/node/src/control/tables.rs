@@ -1,0 +1,297 @@
+//! The control plane over the shards of one node in memory: tables, and the life of the node.
+
+use crate::control::world::{PATIENCE, World, place};
+use evenkeel_control::reporting::{Reporter, Told, report};
+use evenkeel_control::{ControlError, Nodes};
+use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::{
+    FIRST_VERSION, NodeRow, PartitionRow, PartitionSettings, SettingsChange, TableStatus, ToldRow, UserRow,
+    node_key, partition_key, told_key, user_key,
+};
+use evenkeel_model::{
+    Generation, KeyAttribute, KeySchema, KeyType, MemberId, NodeId, NodeLife, PartitionId, Place, TableId,
+};
+use evenkeel_wire::message::{
+    Billing, ChangeUser, CreateTable, Heard, NewAccessKey, NodeAddress, NodeChange, SetUser, ShardLoad,
+    ShardReport, ShardWishes, SplitReason, SplitWish, UpdateTable, UserAction,
+};
+use evenkeel_wire::{decode, encode, frame};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+const TABLE: &str = "orders";
+
+impl World {
+    /// The life of the node, as its row has it.
+    fn life(&self) -> NodeLife {
+        NodeRow::from_attributes(&self.row(&node_key(NodeId(1))).unwrap()).unwrap().life
+    }
+
+    fn change(&self, node: u32, change: NodeChange) -> Result<(), ControlError> {
+        self.runtime.block_on(&self.disk, self.control.change_node(NodeId(node), change))
+    }
+
+    fn status(&self) -> Option<TableStatus> {
+        self.table(TABLE).map(|table| table.status)
+    }
+
+    /// What the partitions of the first table know of it.
+    fn known(&self) -> [PartitionSettings; 2] {
+        [2, 3].map(|id| {
+            let mut shards = self.node.shards.iter();
+            let partition = shards.find_map(|shard| shard.serving(PartitionId(id), Generation(1)));
+            partition.unwrap().settings()
+        })
+    }
+
+    /// The version of the first table's settings that all its partitions are said to know.
+    fn told(&self) -> Option<u64> {
+        self.row(&told_key(TableId(1))).map(|row| ToldRow::from_attributes(&row).unwrap().version)
+    }
+
+    fn create_table(&self) {
+        let partition = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
+        let create = CreateTable {
+            name: TABLE.to_owned(),
+            schema: KeySchema { partition, sort: None },
+            billing: Billing::OnDemand,
+            deletion_protection: false,
+            tags: Vec::new(),
+        };
+        let create = frame::open(encode(&create, 0, 0)).unwrap();
+        let create = decode::<CreateTable>(&create).unwrap();
+        let created = self.control.create_table(create, SettingsChange::default(), PATIENCE);
+        self.runtime.block_on(&self.disk, created).unwrap();
+    }
+
+    fn pay_for(&self, read_units: u64) {
+        let billing = Some(Billing::Provisioned(read_units, 1));
+        let update = UpdateTable { name: TABLE.to_owned(), billing, ..UpdateTable::default() };
+        let update = frame::open(encode(&update, 0, 0)).unwrap();
+        let update = decode::<UpdateTable>(&update).unwrap();
+        let updated = self.control.update_table(update, SettingsChange::default());
+        self.runtime.block_on(&self.disk, updated).unwrap();
+    }
+
+    fn delete_table(&self) {
+        self.runtime.block_on(&self.disk, self.control.delete_table(TABLE, PATIENCE)).unwrap();
+    }
+}
+
+/// The next word of one of the node's shards, which has this map.
+fn word(shard: u16, map_version: u64) -> ShardReport {
+    ShardReport {
+        place: place(shard),
+        incarnation: 1,
+        load: ShardLoad::default(),
+        map_version,
+        changed: Vec::new(),
+        upto: 0,
+        led: Vec::new(),
+    }
+}
+
+#[test]
+fn a_table_is_made_as_soon_as_its_shards_can_be_reached_and_is_dropped_from_all() {
+    let world = World::new();
+    world.node.is_away.set(true);
+    world.create_table();
+    let found = || (world.status(), world.partition_counts());
+    assert_eq!(found(), (Some(TableStatus::Creating), [2, 0]), "the other shard is away");
+    world.node.is_away.set(false);
+    world.pass();
+    assert_eq!(found(), (Some(TableStatus::Active), [2, 1]));
+    world.delete_table();
+    assert_eq!(found(), (None, [1, 0]));
+}
+
+#[test]
+fn partitions_are_told_the_settings_of_their_table_until_all_know_them() {
+    let world = World::new();
+    world.create_table();
+    world.pass();
+    let first = PartitionSettings { version: FIRST_VERSION, ..PartitionSettings::default() };
+    assert_eq!((world.known(), world.told()), ([first; 2], Some(FIRST_VERSION)));
+
+    world.node.is_away.set(true);
+    world.pay_for(5);
+    world.pay_for(6);
+    world.pass();
+    let units = |known: PartitionSettings| known.throughput.map(|units| units.read_units);
+    let mut known = world.known().map(units);
+    known.sort_unstable();
+    assert_eq!(known, [None, Some(6)], "the shard that is away has not heard of it");
+    assert_eq!(world.told(), Some(FIRST_VERSION));
+
+    world.node.is_away.set(false);
+    world.pass();
+    let [one, other] = world.known();
+    assert_eq!((one, units(one)), (other, Some(6)));
+    assert_eq!(world.told(), Some(one.version));
+    assert!(one.version > FIRST_VERSION + 1);
+
+    world.delete_table();
+    assert_eq!(world.told(), None);
+}
+
+#[test]
+fn a_table_is_split_for_its_traffic_only_as_far_as_shards_can_share_that() {
+    let world = World::new();
+    world.create_table();
+    world.pass();
+    let partitions = || {
+        let found = (2..100).filter_map(|id| world.row(&partition_key(PartitionId(id))));
+        found.map(|row| PartitionRow::from_attributes(&row).unwrap()).collect::<Vec<_>>()
+    };
+    let split_last = |reason| {
+        let last = partitions().into_iter().find(|row| row.upper.is_none()).unwrap();
+        let key = [last.lower.as_slice(), &[1]].concat();
+        let wish = SplitWish { partition: last.id, generation: last.generation, key, reason };
+        world.control.hear_wishes(&ShardWishes { place: place(0), wishes: vec![wish] }).unwrap();
+        world.pass();
+        partitions().len()
+    };
+    let counts = [(); 16].map(|()| split_last(SplitReason::Traffic));
+    assert_eq!((counts[0], counts[13], counts[15]), (3, 16, 16), "{counts:?}");
+    assert_eq!(split_last(SplitReason::Size), 17);
+
+    world.delete_table();
+    assert_eq!((partitions().len(), world.partition_counts()), (0, [1, 0]));
+}
+
+#[test]
+fn a_node_is_up_while_all_its_shards_report_and_down_when_they_have_long_been_silent() {
+    let world = World::new();
+    let World { runtime, disk, control, .. } = &world;
+    let hear = |shard, version| runtime.block_on(disk, control.hear(&word(shard, version))).unwrap();
+    let joining = hear(0, 0).map.unwrap();
+    assert_eq!((world.life(), joining.nodes[0].life), (NodeLife::Joining, NodeLife::Joining));
+    let up = hear(1, joining.version).map.unwrap();
+    assert_eq!((world.life(), up.nodes[0].life), (NodeLife::Up, NodeLife::Up));
+    assert_eq!((up.catalogue, hear(0, up.version).map), (vec![place(0)], None));
+    runtime.pass(disk, Duration::from_secs(5));
+    assert_eq!((world.life(), hear(0, 0).map.unwrap().nodes[0].life), (NodeLife::Up, NodeLife::Suspect));
+    runtime.pass(disk, Duration::from_secs(8));
+    assert_eq!(world.life(), NodeLife::Down, "one shard was heard, the other one was not");
+    (0..2).for_each(|shard| drop(hear(shard, 0)));
+    runtime.pass(disk, Duration::from_secs(2));
+    assert_eq!(world.life(), NodeLife::Up);
+}
+
+#[test]
+fn a_node_is_drained_and_kept_on_and_not_removed_while_it_is_needed() {
+    let world = World::new();
+    let World { runtime, disk, control, .. } = &world;
+    (0..2).for_each(|shard| drop(runtime.block_on(disk, control.hear(&word(shard, 0))).unwrap()));
+    let describe = || runtime.block_on(disk, control.describe_cluster()).unwrap();
+    let whole = describe();
+    assert_eq!((whole.copies_wanted, whole.partitions, whole.nodes[0].copies), (1, [0, 1, 0, 0], 1));
+    assert_eq!((whole.healing, whole.replace_after_ms), (None, 300_000));
+    let overview = control.overview().unwrap();
+    assert_eq!((overview.partitions, overview.copies_missing), (whole.partitions, 0));
+    assert_eq!(overview.nodes, NodeLife::ALL.map(|life| u64::from(life == NodeLife::Up)));
+
+    world.change(1, NodeChange::Drain).unwrap();
+    let draining = describe();
+    assert_eq!((world.life(), draining.nodes[0].life), (NodeLife::Draining, NodeLife::Draining));
+    assert_eq!(draining.healing.map(|healing| (healing.left, healing.total)), Some((1, 1)));
+    let refused = world.change(1, NodeChange::Remove).unwrap_err().to_string();
+    assert!(refused.starts_with("node 1 cannot be removed: it holds 1 replica"), "{refused}");
+    world.change(1, NodeChange::KeepOn).unwrap();
+    assert_eq!((world.life(), describe().healing), (NodeLife::Up, None));
+
+    runtime.pass(disk, Duration::from_secs(12));
+    let refused = world.change(1, NodeChange::Remove).unwrap_err().to_string();
+    assert!(refused.contains("the last replica of 1 partition"), "{refused}");
+    assert!(matches!(world.change(9, NodeChange::Drain), Err(ControlError::NodeNotFound(NodeId(9)))));
+
+    (0..2).for_each(|shard| drop(runtime.block_on(disk, control.hear(&word(shard, 0))).unwrap()));
+    world.change(1, NodeChange::Drain).unwrap();
+    assert_eq!(describe().partitions, [0, 1, 0, 0]);
+    runtime.pass(disk, Duration::from_secs(12));
+    assert_eq!(describe().partitions, [1, 0, 0, 0], "it was switched off before it was empty");
+}
+
+#[test]
+fn a_shard_says_once_a_second_what_it_leads_and_learns_the_map() {
+    let world = World::new();
+    let World { runtime, disk, node, nodes, catalogue, control, .. } = &world;
+    let (is_heard, said) = (Cell::new(false), RefCell::new(Vec::new()));
+    let ask = |at: Place, report: Rc<ShardReport>| {
+        said.borrow_mut().push((at, report.clone()));
+        let control = control.clone();
+        async move { Told::from(control.hear(&report).await) }
+    };
+    let reporter = Reporter::new(place(0), 5);
+    let reporting = report(runtime, &node.shards[0], nodes, reporter, || 99, ask, &is_heard);
+    let ended = runtime.block_on(disk, runtime.within(Duration::from_millis(2500), reporting));
+    assert!(ended.is_none() && is_heard.get());
+    let said = said.borrow();
+    let (at, first) = &said[0];
+    assert_eq!((said.len(), *at, first.incarnation, first.map_version), (3, place(0), 5, 0));
+    assert_eq!((first.load.partitions, first.load.leaders, first.load.free_bytes), (1, 1, 99));
+    assert_eq!((first.changed.len(), first.led[0].partition), (0, catalogue.row().id));
+    assert_eq!((said[1].1.map_version, nodes.map().nodes.len()), (nodes.map().version, 1));
+    let group = control.reports().group(catalogue.row().id).unwrap();
+    assert_eq!((group.leader, group.seats), (MemberId(1), catalogue.row().replicas.clone()));
+}
+
+#[test]
+fn a_shard_that_nobody_has_heard_yet_asks_one_node_after_the_other() {
+    let world = World::new();
+    let World { runtime, disk, node, .. } = &world;
+    let (is_heard, asked) = (Cell::new(false), RefCell::new(Vec::new()));
+    let ask = |at: Place, _: Rc<ShardReport>| {
+        asked.borrow_mut().push(at.node.0);
+        // Node 2 has just started too.
+        let told = match at.node.0 {
+            3 => Told::Heard(Heard { upto: 0, map: None }),
+            _ => Told::Elsewhere(None),
+        };
+        async move { told }
+    };
+    let address = |id| {
+        let (zone, host) = ("a".to_owned(), "127.0.0.1".to_owned());
+        NodeAddress { id: NodeId(id), zone, host, port_base: 7000, shards: 1 }
+    };
+    let nodes = Nodes::new([1, 2, 3].map(address).to_vec(), Vec::new());
+    let reporter = Reporter::new(place(0), 5);
+    let reporting = report(runtime, &node.shards[0], &nodes, reporter, || 99, ask, &is_heard);
+    let ended = runtime.block_on(disk, runtime.within(Duration::from_secs(1), reporting));
+    assert!(ended.is_none() && is_heard.get());
+    assert_eq!(asked.borrow()[..2], [2, 3]);
+}
+
+/// An access key of this id.
+fn key(id: &str) -> NewAccessKey {
+    NewAccessKey { id: id.to_owned(), sealed_secret: vec![1] }
+}
+
+#[test]
+fn a_user_keeps_its_rights_and_its_pass_when_its_access_keys_change() {
+    let world = World::new();
+    let set = |name: &str, create: Option<NewAccessKey>, rights: Option<&str>, pass: Option<[u8; 32]>| {
+        let rights = rights.map(|rights| vec![rights.to_owned()]);
+        let asked = encode(&SetUser { name: name.to_owned(), create, rights, pass }, 0, 0);
+        let asked = frame::open(asked).unwrap();
+        world.runtime.block_on(&world.disk, world.control.set_user(decode::<SetUser>(&asked).unwrap()))
+    };
+    set("ann", Some(key("A1")), Some("read:orders"), None).unwrap();
+    set("ann", None, None, Some([7; 32])).unwrap();
+    let rotate = encode(&ChangeUser { name: "ann".to_owned(), action: UserAction::Rotate(key("A2")) }, 0, 0);
+    let rotate = frame::open(rotate).unwrap();
+    let rotated = world.control.change_user(decode::<ChangeUser>(&rotate).unwrap());
+    world.runtime.block_on(&world.disk, rotated).unwrap();
+    let user = UserRow::from_attributes(&world.row(&user_key("ann")).unwrap()).unwrap();
+    let keys: Vec<&str> = user.keys.iter().map(|key| key.id.as_str()).collect();
+    assert_eq!(
+        (keys, user.rights.words(), user.pass),
+        (vec!["A2", "A1"], vec!["read:orders".to_owned()], Some([7; 32]))
+    );
+
+    assert!(matches!(set("ann", Some(key("A3")), None, None), Err(ControlError::UserExists(_))));
+    assert!(matches!(set("bob", None, Some("read"), None), Err(ControlError::UserNotFound(_))));
+    let wrong = set("ann", None, Some("reed"), None).unwrap_err().to_string();
+    assert!(wrong.contains("\"reed\" is not a permission"), "{wrong}");
+}

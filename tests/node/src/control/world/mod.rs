@@ -1,0 +1,322 @@
+//! The shards of one node in memory, and a control plane that reaches them without a socket.
+
+pub use crate::harness::TestShard;
+use crate::harness::{TestPartition, open_alone, small_engine};
+use evenkeel_control::{
+    CallError, Control, ControlParts, MemberState, Members, Nodes, Reply, Succession, orders,
+};
+use evenkeel_host::Runtime;
+use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+use evenkeel_model::catalogue::{PartitionRow, TableRow, table_key};
+use evenkeel_model::{
+    Attributes, ClusterId, Generation, ItemView, MemberId, MemberKind, NodeId, PartitionId, Place, Seat,
+    ShardId, Slot, encode_item,
+};
+use evenkeel_partition::CreateError;
+use evenkeel_paxos::Member;
+use evenkeel_wire::message::{
+    AskFeed, CreatePartition, DropPartition, FeedState, GrowGroup, NodeAddress, Parted, PartitionState,
+    PassLead, RegisterNode, RenewDuties, RenewSettings, ReplaceMember, SentState, SplitPartition, TakeBack,
+};
+use evenkeel_wire::{decode, encode, frame};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// How long a request waits for a table.
+pub const PATIENCE: Duration = Duration::from_secs(1);
+/// More steps of disk and clock than lie between two writes to the catalogue, as long as there is a next one.
+const MOVES_MAX: usize = 2000;
+
+/// The shards of the node. Those that are reached by messages can be away.
+pub struct Node {
+    runtime: TestRuntime,
+    pub shards: [Rc<TestShard>; 2],
+    pub is_away: Cell<bool>,
+    pub groups: Groups,
+}
+
+/// What the partitions here are told of duties, and say of indexes. Nobody follows their changes, so it is not they who say
+/// it.
+#[derive(Default)]
+pub struct Groups {
+    /// The row of its table that each of them knows.
+    pub told: RefCell<BTreeMap<PartitionId, TableRow>>,
+    /// They cannot be told anything.
+    pub are_deaf: Cell<bool>,
+    /// Only those of `filled` have sent indexes all their items.
+    pub are_slow: Cell<bool>,
+    pub filled: RefCell<BTreeSet<PartitionId>>,
+}
+
+impl Node {
+    fn shard(&self, at: Place) -> Result<&Rc<TestShard>, CallError> {
+        match self.is_away.get() {
+            true => Err(CallError::Unreachable { place: at, reason: "it is away".to_owned() }),
+            false => Ok(&self.shards[usize::from(at.shard.0)]),
+        }
+    }
+
+    /// Has a shard carry out an order. It does so even if whoever gave it is lost meanwhile.
+    async fn carry_out<T: 'static>(&self, order: impl Future<Output = T> + 'static) -> T {
+        let (tell, told) = oneshot::channel();
+        self.runtime.spawn(async move {
+            let _ = tell.send(order.await);
+        });
+        told.await.unwrap()
+    }
+
+    /// The member of a partition on a shard, if it answers for it.
+    fn partition(
+        &self,
+        at: Place,
+        id: PartitionId,
+        generation: Generation,
+    ) -> Result<Rc<TestPartition>, CallError> {
+        let partition = self.shard(at)?.serving(id, generation).filter(|partition| !partition.is_split());
+        partition.ok_or(CallError::Refused { place: at, message: "it is not here".to_owned() })
+    }
+}
+
+fn refusal(place: Place, error: &CreateError) -> CallError {
+    CallError::Refused { place, message: error.to_string() }
+}
+
+/// The answer to orders about other members of a group: there are none here.
+fn sole(place: Place) -> Reply<'static, ()> {
+    let message = "its groups have one member each".to_owned();
+    Box::pin(async move { Err(CallError::Refused { place, message }) })
+}
+
+impl Members for Node {
+    fn make_member<'a>(&'a self, at: Place, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let member = Member { id: order.member, kind: order.kind };
+            let (shard, id, row) = (self.shard(at)?.clone(), order.partition, order.row.to_vec());
+            let made = async move { orders::make_member(&shard, id, &row, member).await };
+            self.carry_out(made).await.map_err(|error| refusal(at, &error))
+        })
+    }
+
+    fn drop_member<'a>(&'a self, at: Place, order: &'a DropPartition) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let (shard, order) = (self.shard(at)?.clone(), order.clone());
+            let dropped =
+                async move { shard.drop_partition(order.partition, order.generation, order.member).await };
+            self.carry_out(dropped).await.map_err(|error| refusal(at, &error))
+        })
+    }
+
+    fn replace_member<'a>(&'a self, at: Place, _: &'a ReplaceMember) -> Reply<'a, ()> {
+        sole(at)
+    }
+
+    fn grow_group<'a>(&'a self, at: Place, _: &'a GrowGroup) -> Reply<'a, ()> {
+        sole(at)
+    }
+
+    fn pass_lead<'a>(&'a self, at: Place, _: &'a PassLead) -> Reply<'a, ()> {
+        sole(at)
+    }
+
+    fn split_partition<'a>(&'a self, at: Place, order: &'a SplitPartition) -> Reply<'a, Parted> {
+        Box::pin(async move {
+            let parted = orders::split_partition(self.shard(at)?, order, PATIENCE).await;
+            parted.map_err(|unfinished| unfinished.at(at))
+        })
+    }
+
+    fn take_back<'a>(&'a self, at: Place, _: &'a TakeBack) -> Reply<'a, ()> {
+        sole(at)
+    }
+
+    fn partition_row(&self, _: PartitionId) -> Reply<'_, Option<Vec<u8>>> {
+        Box::pin(async { Err(CallError::Unknown { place: place(0) }) })
+    }
+
+    fn renew_settings<'a>(&'a self, at: Place, order: &'a RenewSettings) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let renewed = orders::renew_settings(self.shard(at)?, order, PATIENCE).await;
+            renewed.map_err(|error| CallError::Refused { place: at, message: error.to_string() })
+        })
+    }
+
+    fn renew_duties<'a>(&'a self, at: Place, order: &'a RenewDuties<'a>) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let partition = self.partition(at, order.partition, order.generation)?;
+            if self.groups.are_deaf.get() {
+                return Err(CallError::Refused { place: at, message: "it is deaf".to_owned() });
+            }
+            let row = ItemView::check(order.row).unwrap().to_attributes();
+            let row = TableRow::from_attributes(&row).unwrap();
+            self.groups.told.borrow_mut().insert(partition.row().id, row);
+            Ok(())
+        })
+    }
+
+    fn ask_feed<'a>(&'a self, at: Place, asked: &'a AskFeed) -> Reply<'a, FeedState> {
+        Box::pin(async move {
+            let partition = self.partition(at, asked.partition, asked.generation)?;
+            let (groups, row) = (&self.groups, partition.row());
+            let is_filled = !groups.are_slow.get() || groups.filled.borrow().contains(&row.id);
+            // Halves know what the whole knew.
+            let told = groups.told.borrow();
+            let told = told.get(&row.id).or_else(|| told.get(&row.parent?));
+            let indexes = told.into_iter().flat_map(|table| table.duties.followed());
+            let sent = indexes.map(|index| SentState { index: index.table, upto: Slot(1), is_filled });
+            Ok(FeedState { sent: sent.collect(), ..FeedState::default() })
+        })
+    }
+
+    fn ask_member<'a>(&'a self, at: Place, question: &'a PartitionState) -> Reply<'a, Option<MemberState>> {
+        Box::pin(
+            async move { Ok(orders::member_state(self.shard(at)?, question.partition, question.generation)) },
+        )
+    }
+}
+
+pub fn place(shard: u16) -> Place {
+    Place { node: NodeId(1), shard: ShardId(shard) }
+}
+
+fn open(runtime: &TestRuntime, disk: &MemoryDisk, place: Place) -> Rc<TestShard> {
+    Rc::new(open_alone(runtime, disk, small_engine(place, 1 << 20)))
+}
+
+/// A control plane beside the only member of the catalogue, on a node that has registered.
+pub struct World {
+    pub runtime: TestRuntime,
+    pub disk: MemoryDisk,
+    pub node: Rc<Node>,
+    pub nodes: Rc<Nodes>,
+    pub catalogue: Rc<TestPartition>,
+    pub control: Rc<Control>,
+    /// What the control plane runs on.
+    pub life: TestRuntime,
+    /// The shard that the control plane reaches without messages.
+    own: Place,
+}
+
+impl Drop for World {
+    /// Tasks and shards hold each other.
+    fn drop(&mut self) {
+        self.runtime.stop();
+    }
+}
+
+impl World {
+    /// The second shard is reached by messages.
+    pub fn new() -> World {
+        World::beside(place(0))
+    }
+
+    /// Both shards are reached by messages, so that [`Groups`] answers for all partitions.
+    pub fn apart() -> World {
+        World::beside(place(2))
+    }
+
+    fn beside(own: Place) -> World {
+        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let shards = [open(&runtime, &disk, place(0)), open(&runtime, &MemoryDisk::automatic(), place(1))];
+        let founder = Seat { member: MemberId(1), kind: MemberKind::Storage, place: place(0) };
+        let row = PartitionRow::catalogue(vec![founder]);
+        let stored = encode_item(&row.to_attributes());
+        let founded = shards[0].create_member(row.id, &stored, &row.founders, founder.into());
+        runtime.block_on(&disk, founded).unwrap();
+        let catalogue = shards[0].serving(row.id, row.generation).unwrap();
+        assert!(runtime.block_on(&disk, catalogue.until_leading(true)));
+
+        let (zone, host) = ("a".to_owned(), "127.0.0.1".to_owned());
+        let address = NodeAddress { id: NodeId(1), zone, host, port_base: 7000, shards: 2 };
+        let node =
+            Node { runtime: runtime.clone(), shards, is_away: Cell::new(false), groups: Groups::default() };
+        let node = Rc::new(node);
+        let nodes = Rc::new(Nodes::new(vec![address.clone()], vec![place(0)]));
+        let life = runtime.begin_life();
+        let control = start(&life, &node, &nodes, own, &catalogue);
+        let register = RegisterNode { node: address, store: 7, replaces: None };
+        let register = frame::open(encode(&register, 0, 0)).unwrap();
+        let registered = control.register_node(decode::<RegisterNode>(&register).unwrap());
+        runtime.block_on(&disk, registered).unwrap();
+        // By then the control plane has read the catalogue and hears reports.
+        runtime.pass(&disk, Duration::from_millis(200));
+        World { runtime, disk, node, nodes, catalogue, control, life, own }
+    }
+
+    /// Lets as much time pass as the control plane needs for anything here.
+    pub fn pass(&self) {
+        self.runtime.pass(&self.disk, PATIENCE);
+    }
+
+    pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime.block_on(&self.disk, future)
+    }
+
+    /// Lets the catalogue apply so many more entries, and hardly any other. Yields whether there were as many.
+    pub fn apply(&self, entries: u64) -> bool {
+        let end = self.catalogue.applied().0 + entries;
+        let is_there = || self.catalogue.applied().0 >= end;
+        self.disk.set_automatic(false);
+        for _ in 0..MOVES_MAX {
+            self.runtime.run_ready();
+            if is_there() {
+                break;
+            }
+            self.runtime.move_on(&self.disk);
+        }
+        self.disk.set_automatic(true);
+        is_there()
+    }
+
+    /// The control plane is lost in the middle of whatever it does, and another one goes on. As whoever comes to lead the
+    /// catalogue, that one begins when everything that was proposed before is applied.
+    pub fn lose_control(&mut self) {
+        self.life.end_life();
+        let end = self.catalogue.report().end;
+        self.run(self.catalogue.until_changed(Slot(end.0 - 1)));
+        self.life = self.runtime.begin_life();
+        self.control = start(&self.life, &self.node, &self.nodes, self.own, &self.catalogue);
+        self.pass();
+    }
+
+    /// What the catalogue has under a key.
+    pub fn row(&self, key: &[u8]) -> Option<Attributes> {
+        let stored = self.run(self.catalogue.get(key)).unwrap()?;
+        Some(ItemView::check(&stored).unwrap().to_attributes())
+    }
+
+    pub fn table(&self, name: &str) -> Option<TableRow> {
+        self.row(&table_key(name)).map(|row| TableRow::from_attributes(&row).unwrap())
+    }
+
+    pub fn partition_counts(&self) -> [usize; 2] {
+        [0, 1].map(|shard: usize| self.node.shards[shard].partition_count())
+    }
+}
+
+/// Sets a control plane to work.
+fn start(
+    life: &TestRuntime,
+    node: &Rc<Node>,
+    nodes: &Rc<Nodes>,
+    own: Place,
+    catalogue: &Rc<TestPartition>,
+) -> Rc<Control> {
+    let shard = node.shards[0].clone();
+    let succession = Succession::new(life.clone(), shard.clone(), node.clone(), nodes.clone(), own);
+    let parts = ControlParts {
+        runtime: life.clone(),
+        shard,
+        members: node.clone(),
+        succession: Rc::new(succession),
+        nodes: nodes.clone(),
+        own,
+        cluster: ClusterId(1),
+        replace_after: Box::new(|| Duration::from_secs(300)),
+    };
+    let control = Rc::new(Control::new(parts, catalogue.clone()));
+    life.spawn(control.clone().run());
+    control
+}

@@ -1,0 +1,37 @@
+//! Replicas: reads, writes, replication, snapshots, splits and transactions.
+
+mod allocations;
+mod compare;
+mod copies;
+mod cursors;
+mod damage;
+mod duties;
+mod entry_size;
+mod failing;
+mod faults;
+mod feed;
+mod founding;
+mod leadership;
+mod leases;
+mod lists;
+mod local;
+mod logs;
+mod many;
+mod marks;
+mod members;
+mod moments;
+mod noted;
+mod notices;
+mod old_copy;
+mod referee;
+mod repeats;
+mod replaced;
+mod settings;
+mod single_replica;
+mod splits;
+mod successor;
+mod together;
+mod transactions;
+mod transfers;
+mod world;
+mod writes;

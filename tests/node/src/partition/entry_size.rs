@@ -1,0 +1,121 @@
+//! A write that is too large is rejected before it is proposed or prepared, and a commit or delete never is.
+
+use crate::partition::world::*;
+use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::Duties;
+use evenkeel_model::catalogue::duties::LocalIndex;
+use evenkeel_model::index::Projection;
+use evenkeel_model::item::set_aside;
+use evenkeel_model::key::encode_key;
+use evenkeel_model::{AttributeValue, KeyValue, Timestamp};
+use evenkeel_partition::{Action, Change, Preparation, PreparedAs, WriteError};
+use evenkeel_storage::Refused;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+fn start() -> (World, usize) {
+    let mut world = World::new(5, 1 << 20);
+    world.are_disks_prompt = true;
+    let leader = world.leader();
+    (world, leader)
+}
+
+fn key(sort: u64) -> Vec<u8> {
+    encode_key(&partition_key("a"), Some(&KeyValue::N(sort.into())))
+}
+
+/// A valid item that takes 28 bytes per element in stored form.
+fn zeros(count: usize) -> Vec<u8> {
+    item_of(&[("list", AttributeValue::L(vec![number(0); count]))])
+}
+
+fn write(world: &mut World, core: usize, item: Option<Vec<u8>>) -> Result<(), WriteError> {
+    let partition = world.partition(core);
+    let writing = async move {
+        match item {
+            Some(item) => partition.put(&key(0), &item).await,
+            None => partition.delete(&key(0)).await,
+        }
+    };
+    world.run(TIMEOUT, writing).unwrap()
+}
+
+/// Prepares `count` puts of an item.
+fn prepare(world: &mut World, core: usize, count: u64, item: Vec<u8>) -> Result<(), WriteError> {
+    let (partition, time) = (world.partition(core), Timestamp(world.runtime.wall_ns()));
+    let preparing = async move {
+        let keys: Vec<_> = (0..count).map(key).collect();
+        let change = Some(Change::Put(&item));
+        let actions =
+            keys.iter().map(|key| Action { key, change, condition: None, return_old_on_failure: false });
+        let actions = actions.collect();
+        let all =
+            Preparation { transaction: 1, time, is_alone: false, request: (1, 1), has_first: true, actions };
+        partition.transactions().prepare(&all).await
+    };
+    let prepared = world.run(TIMEOUT, preparing).unwrap()?;
+    assert!(matches!(prepared, PreparedAs::Ready(_)), "{prepared:?}");
+    Ok(())
+}
+
+fn commit(world: &mut World, core: usize, count: u64) {
+    let (partition, decided) = (world.partition(core), Timestamp(world.runtime.wall_ns()));
+    let committing = async move {
+        partition.transactions().finish(1, true, decided).await.unwrap();
+        assert_eq!(partition.transactions().open_transactions(), []);
+        for sort in 0..count {
+            assert!(partition.get(&key(sort)).await.unwrap().is_some());
+        }
+    };
+    world.run(TIMEOUT, committing).unwrap();
+}
+
+fn is_too_large(result: Result<(), WriteError>) -> bool {
+    matches!(result, Err(WriteError::Refused(Refused::TooLarge { .. })))
+}
+
+#[test]
+fn a_commit_counts_the_rows_of_local_indexes() {
+    let (mut world, leader) = start();
+    let index = |id| LocalIndex { id, projection: Projection::All, ..by_value().local.remove(0) };
+    renew(&mut world, leader, 2, Duties { local: (1..=5).map(index).collect(), ..stream(2) }).unwrap();
+    let item = item_of(&[("value", number(1)), ("bytes", AttributeValue::B(vec![0; 50_000]))]);
+    prepare(&mut world, leader, 30, item).unwrap();
+    commit(&mut world, leader, 30);
+}
+
+#[test]
+fn a_stream_waits_for_a_commit_that_it_would_make_too_large() {
+    for has_new_leader in [false, true] {
+        let (mut world, mut leader) = start();
+        prepare(&mut world, leader, 1, zeros(120_000)).unwrap();
+        if has_new_leader {
+            world.crash(leader);
+            leader = world.leader();
+        }
+        assert!(matches!(renew(&mut world, leader, 2, stream(2)), Err(WriteError::Refused(Refused::Busy))));
+        commit(&mut world, leader, 1);
+        renew(&mut world, leader, 2, stream(2)).unwrap();
+    }
+}
+
+#[test]
+fn what_a_commit_would_reject_is_not_prepared() {
+    let (mut world, leader) = start();
+    assert!(is_too_large(prepare(&mut world, leader, 1, zeros(160_000))));
+    let mut system_row = zeros(1);
+    set_aside(&mut system_row);
+    assert!(matches!(prepare(&mut world, leader, 1, system_row), Err(WriteError::Item(_))));
+    assert_eq!(world.partition(leader).transactions().open_transactions(), []);
+}
+
+#[test]
+fn no_put_makes_a_larger_row_than_followers_accept_and_the_largest_item_can_be_deleted() {
+    let (mut world, leader) = start();
+    assert!(is_too_large(write(&mut world, leader, Some(zeros(146_290)))));
+    write(&mut world, leader, Some(zeros(146_283))).unwrap();
+    renew(&mut world, leader, 2, stream(2)).unwrap();
+    assert!(is_too_large(write(&mut world, leader, Some(zeros(5000)))), "its record has both items");
+    write(&mut world, leader, None).unwrap();
+}

@@ -1,0 +1,136 @@
+//! Who leads a group, how others hear of it, and how leadership is handed over.
+
+use crate::harness::SECOND;
+use crate::partition::world::*;
+use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{PartitionId, encode_item};
+use evenkeel_partition::{Change, Terms, WriteError};
+use evenkeel_paxos::Standing;
+use std::rc::Rc;
+use std::time::Duration;
+
+#[test]
+fn a_follower_says_who_leads_and_answers_eventual_reads_only() {
+    let mut world = World::new(1, 1 << 20);
+    let leader = world.leader();
+    put(&mut world, leader, 11, "a").unwrap().unwrap();
+    world.settle(&[0, 1, 2]);
+    let other = (leader + 1) % 3;
+    let refused = put(&mut world, other, 11, "b").unwrap().unwrap_err();
+    let WriteError::NotLeader(redirect) = refused else { panic!("{refused}") };
+    assert_eq!(redirect.leader, Some(seat(leader).member));
+    let seats: Vec<_> = redirect.members.seats().collect();
+    assert_eq!(seats, [seat(0), seat(1), seat(2)]);
+    assert_eq!(get(&mut world, other, 11), None);
+    let partition = world.partition(other);
+    let read = world.run(SECOND, async move { partition.get_eventual(&[11]).await }).unwrap();
+    assert_eq!(text(&read.unwrap().unwrap()), "a");
+}
+
+#[test]
+fn who_follows_a_lost_leader_names_none_until_there_is_another() {
+    for seed in seeds(4) {
+        let mut world = World::new(seed, 1 << 20);
+        let leader = world.leader();
+        let follower = world.partition((leader + 1) % 3);
+        assert_eq!(follower.redirect().leader, Some(seat(leader).member), "seed={seed}");
+        world.crash(leader);
+        let asked = follower.clone();
+        let unknown = world.until(Duration::from_millis(1100), move |_| asked.redirect().leader.is_none());
+        assert!(unknown, "seed={seed}");
+        let led = async move { follower.until_led(Duration::from_secs(5)).await.leader };
+        let next = world.run(Duration::from_secs(5), led).flatten();
+        assert!(next.is_some_and(|id| id != seat(leader).member), "seed={seed}: {next:?}");
+    }
+}
+
+#[test]
+fn leadership_is_handed_over_without_a_wait() {
+    let mut world = World::new(4, 1 << 20);
+    let old = world.leader();
+    let new = (old + 1) % 3;
+    world.partition(old).transfer(Some(seat(new).member));
+    let next = world.partition(new);
+    let leads = |_: &World| next.standing() == Standing::Leader;
+    assert!(world.until(Duration::from_millis(50), leads), "no support has to run out");
+    put(&mut world, new, 11, "a").unwrap().unwrap();
+    assert_eq!(get(&mut world, new, 11), Some(Some("a".to_owned())));
+}
+
+#[test]
+fn an_orderly_stop_hands_leadership_over_within_milliseconds() {
+    for seed in seeds(4) {
+        let mut world = World::new(seed, 1 << 20);
+        let leader = world.leader();
+        let reign = world.partition(leader).reign();
+        assert!(reign.is_some(), "seed={seed}");
+        world.are_disks_prompt = true;
+        assert_eq!(world.shard(leader).hand_over(), 1, "seed={seed}");
+        let asked = world.partition(leader);
+        let led = async move { asked.until_led(Duration::from_millis(20)).await.leader };
+        let next = world.run(Duration::from_millis(20), led).flatten();
+        assert!(next.is_some_and(|id| id.0 as usize != leader + 1), "seed={seed}: {next:?}");
+        assert_eq!(world.shard(leader).hand_over(), 0, "seed={seed}: it leads no more");
+        assert_eq!(world.partition(leader).reign(), None, "seed={seed}");
+    }
+}
+
+#[test]
+fn nobody_waits_for_a_leader_that_was_dropped_from_its_shard() {
+    let mut world = World::new(14, 1 << 20);
+    let dropped = world.leader();
+    let shard = world.shard(dropped);
+    let dropping = async move { shard.drop_partition(ID, GENERATION, None).await };
+    world.run(5 * SECOND, dropping).unwrap().unwrap();
+    assert_ne!(world.leader(), dropped, "its core is still there");
+}
+
+#[test]
+fn a_write_bound_to_a_reign_is_not_made_in_another() {
+    let mut world = World::new(3, 1 << 20);
+    let leader = world.leader();
+    let partition = world.partition(leader);
+    let reign = partition.reign();
+    let write = move |partition: Rc<TestPartition>| async move {
+        let terms = Terms { reign, ..Terms::default() };
+        partition.write(&[11], Change::Put(&item("x")), terms).await.map(drop)
+    };
+    let made = world.run(Duration::from_secs(5), write(partition.clone())).unwrap();
+    assert!(made.is_ok(), "{made:?}");
+    // It is deposed, and elected again.
+    world.shard(leader).hand_over();
+    world.leader();
+    let others: Vec<usize> = (0..3).filter(|&core| core != leader).collect();
+    let back = world.until(Duration::from_secs(30), |world| {
+        others.iter().for_each(|&core| world.partition(core).transfer(Some(seat(leader).member)));
+        world.partition(leader).reign().is_some()
+    });
+    assert!(back);
+    let refused = world.run(Duration::from_secs(5), write(partition)).unwrap();
+    assert!(matches!(refused, Err(WriteError::NotLeader(_))), "{refused:?}");
+}
+
+#[test]
+fn a_group_whose_disks_take_long_to_make_its_members_elects_a_leader() {
+    let id = PartitionId(8);
+    let mut world = World::new(1, 1 << 20);
+    world.settle(&[0, 1, 2]);
+    let stored = encode_item(&PartitionRow { id, ..row() }.to_attributes());
+    for core in 0..3 {
+        let (shard, stored) = (world.shard(core), stored.clone());
+        world.runtime.spawn(async move {
+            let founders = [seat(0), seat(1), seat(2)];
+            shard.create_member(id, &stored, &founders, seat(core).into()).await.unwrap();
+        });
+    }
+    let written_ns = world.runtime.now_ns() + 3_000_000_000;
+    while world.runtime.now_ns() < written_ns {
+        world.runtime.run_ready();
+        assert!(world.runtime.next_timer(), "support is sent for ever");
+    }
+    let member = |world: &World, core| world.shard(core).serving(id, GENERATION);
+    assert!((0..3).all(|core| member(&world, core).is_none()), "nothing is written yet");
+    let is_led = |world: &World| (0..3).any(|core| member(world, core).is_some_and(|one| one.serves()));
+    assert!(world.until(20 * SECOND, is_led));
+}

@@ -1,0 +1,52 @@
+//! What a core says of its groups without a look at each of them.
+
+use crate::harness::SECOND;
+use crate::partition::world::*;
+use evenkeel_partition::LedNews;
+
+/// Whether a core has something to say about the group, and whether it leads it.
+fn heard(world: &World, news: &[LedNews], core: usize) -> (bool, bool) {
+    let (is_news, led) = (news[core].take().contains(&ID), world.shard(core).led_one(ID));
+    assert_eq!(world.shard(core).leader_count(), usize::from(led.is_some()));
+    (is_news, led.is_some())
+}
+
+#[test]
+fn a_core_says_what_it_leads_once_and_again_when_that_changes() {
+    let mut world = World::new(41, 1 << 20);
+    let leader = world.leader();
+    let news: Vec<LedNews> = (0..3).map(|core| world.shard(core).led_news()).collect();
+    for core in 0..3 {
+        assert_eq!(heard(&world, &news, core), (core == leader, core == leader));
+    }
+    world.pass(3 * SECOND);
+    assert_eq!(heard(&world, &news, leader), (false, true), "nothing has changed");
+
+    assert_eq!(world.shard(leader).hand_over(), 1);
+    let next = world.leader();
+    assert_eq!((heard(&world, &news, leader), heard(&world, &news, next)), ((true, false), (true, true)));
+
+    let (shard, copies) = (world.shard(next), world.shard(next).copy_count());
+    let dropping = async move { shard.drop_partition(ID, GENERATION, None).await };
+    world.run(5 * SECOND, dropping).unwrap().unwrap();
+    assert_eq!(heard(&world, &news, next), (true, false));
+    assert_eq!((copies, world.shard(next).copy_count()), (1, 0));
+    assert!(world.shard(next).in_turn(None, 9).is_empty());
+}
+
+#[test]
+fn a_core_knows_whether_any_group_has_a_leader_that_can_answer() {
+    let mut world = World::new(42, 1 << 20);
+    let leader = world.leader();
+    let follower = (leader + 1) % 3;
+    world.pass(SECOND);
+    assert!([leader, follower].iter().all(|&core| world.shard(core).is_any_led()));
+    assert!(world.shard(follower).forlorn().is_empty());
+    world.cut_off(follower, true);
+    world.pass(3 * SECOND);
+    let (alone, others) = (world.shard(follower), world.shard(leader));
+    assert_eq!((alone.is_any_led(), others.is_any_led()), (false, true));
+    assert_eq!((alone.forlorn().len(), others.forlorn().len()), (1, 0));
+    world.cut_off(follower, false);
+    assert!(world.until(5 * SECOND, |world| world.shard(follower).is_any_led()));
+}

@@ -1,0 +1,188 @@
+//! How new members come into a group: numbers are reserved for them, and a group of one grows to three.
+
+use crate::harness::SECOND;
+use crate::partition::world::*;
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{PartitionId, Seat, encode_item};
+use evenkeel_partition::WriteError;
+use evenkeel_paxos::{MemberId, MemberKind, Refused};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+/// A partition that begins with one copy, on core 0.
+const SINGLE: PartitionId = PartitionId(8);
+/// The keys written before it grows.
+const EARLY: [u8; 4] = [11, 12, 13, 14];
+
+fn single(world: &World, core: usize) -> Option<Rc<TestPartition>> {
+    world.shard(core).serving(SINGLE, GENERATION)
+}
+
+fn put(world: &mut World, core: usize, key: u8) {
+    let (partition, item) = (single(world, core).unwrap(), item("x"));
+    world.run(5 * SECOND, async move { partition.put(&[key], &item).await }).unwrap().unwrap();
+}
+
+fn has(world: &mut World, core: usize, key: u8) -> bool {
+    let partition = single(world, core).unwrap();
+    world.run(5 * SECOND, async move { partition.get(&[key]).await }).unwrap().unwrap().is_some()
+}
+
+/// The core whose member of the partition answers strongly consistent reads, once there is one.
+fn leader(world: &mut World) -> usize {
+    let find = |world: &World| {
+        let mut up = (0..3).filter(|&core| world.is_up(core));
+        up.find(|&core| single(world, core).is_some_and(|member| member.serves()))
+    };
+    assert!(world.until(20 * SECOND, |world| find(world).is_some()), "nobody leads");
+    find(world).unwrap()
+}
+
+/// Makes the partition and two members that may join it.
+fn create(world: &mut World) -> [Seat; 2] {
+    let row = || encode_item(&PartitionRow { id: SINGLE, ..row() }.to_attributes());
+    let shard = world.shard(0);
+    world.run(5 * SECOND, async move { shard.create(SINGLE, &row()).await }).unwrap().unwrap();
+    EARLY.into_iter().for_each(|key| put(world, 0, key));
+    [1, 2].map(|core| {
+        let partition = single(world, 0).unwrap();
+        let reserved = world.run(5 * SECOND, async move { partition.membership().reserve_number().await });
+        let add = Seat { member: reserved.unwrap().unwrap(), kind: MemberKind::Storage, place: place(core) };
+        let shard = world.shard(core);
+        let made = async move { shard.create_member(SINGLE, &row(), &[seat(0)], add.into()).await };
+        world.run(5 * SECOND, made).unwrap().unwrap();
+        add
+    })
+}
+
+/// Tells the leader to grow, and waits for a while; returns whether there are three members.
+fn grow(world: &mut World, add: [Seat; 2]) -> bool {
+    let leader = leader(world);
+    let partition = single(world, leader).unwrap();
+    // Refused if it has grown before.
+    let _ = partition.membership().grow(add);
+    world.until(5 * SECOND, |_| partition.redirect().members.seats().count() == 3)
+}
+
+#[test]
+fn a_number_is_given_once_whoever_leads() {
+    for seed in seeds(4) {
+        let mut world = World::new(seed, 1 << 20);
+        let given = [(); 4].map(|()| {
+            let leader = world.leader();
+            let number = world.reserve_number(leader);
+            world.partition(leader).transfer(None);
+            number.0
+        });
+        assert_eq!(given, [4, 5, 6, 7], "seed={seed}");
+    }
+}
+
+#[test]
+fn a_follower_gives_no_number_and_none_comes_in_that_was_not_given() {
+    let mut world = World::new(1, 1 << 20);
+    let leader = world.leader();
+    let other = (leader + 1) % 3;
+    let follower = world.partition(other);
+    let refused = world.run(SECOND, async move { follower.membership().reserve_number().await }).unwrap();
+    assert!(matches!(refused, Err(WriteError::NotLeader(_))), "{refused:?}");
+    let add = Seat { member: MemberId(4), kind: MemberKind::Storage, place: place(3) };
+    assert_eq!(world.partition(leader).membership().swap(seat(other).member, add), Err(Refused::BadSwap));
+}
+
+#[test]
+fn a_write_behind_a_change_that_is_not_chosen_yet_is_told_so() {
+    let mut world = World::new(4, 1 << 20);
+    let leader = world.leader();
+    let (partition, item) = (world.partition(leader), item("x"));
+    let written = async move {
+        let mut reserving = pin!(partition.membership().reserve_number());
+        // That proposes the entry, and no other member can have it yet.
+        let waits = poll_fn(|context| Poll::Ready(reserving.as_mut().poll(context).is_pending())).await;
+        (waits, partition.put(&[11], &item).await)
+    };
+    let (waits, written) = world.run(5 * SECOND, written).unwrap();
+    assert!(waits && matches!(written, Err(WriteError::Unchosen)), "{written:?}");
+    world.pass(SECOND);
+    crate::partition::world::put(&mut world, leader, 11, "x").unwrap().unwrap();
+}
+
+/// An idle group that knows a new member on the spare core; yields the leader and both.
+fn with_newcomer(seed: u64) -> (World, usize, Seat) {
+    let mut world = World::new(seed, 1 << 20);
+    let leader = world.leader();
+    world.start(3);
+    let add = Seat { member: world.reserve_number(leader), kind: MemberKind::Storage, place: place(3) };
+    world.create(3, add.into());
+    world.pass(2 * SECOND);
+    (world, leader, add)
+}
+
+/// Has the leader take the new member in, which hears nothing of that at first.
+fn swap_unheard(world: &mut World, leader: usize, add: Seat) {
+    world.cut_off(3, true);
+    world.partition(leader).membership().swap(seat((leader + 1) % 3).member, add).unwrap();
+    world.pass(Duration::from_millis(20));
+    world.cut_off(3, false);
+}
+
+fn is_listed(world: &World, leader: usize, seat: Seat) -> bool {
+    world.partition(leader).redirect().members.seats().any(|listed| listed == seat)
+}
+
+#[test]
+fn a_new_member_comes_in_although_the_first_message_to_it_is_lost() {
+    let (mut world, leader, add) = with_newcomer(2);
+    swap_unheard(&mut world, leader, add);
+    assert!(world.until(10 * SECOND, |world| is_listed(world, leader, add)), "{}", world.describe(leader));
+}
+
+#[test]
+fn a_new_member_that_was_given_up_does_not_come_in() {
+    let (mut world, leader, add) = with_newcomer(3);
+    swap_unheard(&mut world, leader, add);
+    world.partition(leader).membership().abandon(&[add]);
+    assert!(!world.until(5 * SECOND, |world| is_listed(world, leader, add)));
+    world.partition(leader).membership().swap(seat((leader + 1) % 3).member, add).unwrap();
+    assert!(world.until(10 * SECOND, |world| is_listed(world, leader, add)), "{}", world.describe(leader));
+}
+
+#[test]
+fn a_group_of_one_grows_to_three_and_outlives_its_first_member() {
+    for seed in seeds(6) {
+        let mut world = World::new(seed, 1 << 20);
+        let add = create(&mut world);
+        assert!(grow(&mut world, add));
+        put(&mut world, 0, 16);
+        world.crash(0);
+        let next = leader(&mut world);
+        assert!(EARLY.into_iter().chain([16]).all(|key| has(&mut world, next, key)));
+        put(&mut world, next, 17);
+        world.start(0);
+        let is_level = |world: &World| {
+            let applied = |core| single(world, core).map(|member| member.applied());
+            applied(0) == applied(next)
+        };
+        assert!(world.until(20 * SECOND, is_level), "the first member follows");
+    }
+}
+
+#[test]
+fn growth_that_a_crash_interrupts_loses_nothing_and_can_be_repeated() {
+    for seed in seeds(20) {
+        let mut world = World::new(seed, 1 << 20);
+        let add = create(&mut world);
+        single(&world, 0).unwrap().membership().grow(add).unwrap();
+        let pause = Duration::from_micros(world.random.below(20_000));
+        world.pass(pause);
+        world.crash(0);
+        world.start(0);
+        assert!((0..10).any(|_| grow(&mut world, add)));
+        let leader = leader(&mut world);
+        assert!(EARLY.into_iter().all(|key| has(&mut world, leader, key)));
+        put(&mut world, leader, 16);
+    }
+}

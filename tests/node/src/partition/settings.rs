@@ -1,0 +1,139 @@
+//! What a group knows of its table, through crashes, copies and orders that come late.
+
+use crate::harness::SECOND;
+use crate::partition::world::{World, item, place, seat, seeds};
+use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::{PartitionSettings, Throughput};
+use evenkeel_model::{Seat, Slot};
+use evenkeel_partition::WriteError;
+use evenkeel_paxos::MemberKind;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+fn settings(version: u64) -> PartitionSettings {
+    let throughput = Some(Throughput { read_units: 10 * version, write_units: 1 });
+    PartitionSettings { version, throughput, ..PartitionSettings::default() }
+}
+
+fn renew(world: &mut World, core: usize, version: u64) -> Result<(), WriteError> {
+    let partition = world.partition(core);
+    world.run(5 * SECOND, async move { partition.renew_settings(settings(version)).await }).unwrap()
+}
+
+fn known(world: &World) -> [PartitionSettings; 3] {
+    [0, 1, 2].map(|core| world.partition(core).settings())
+}
+
+#[test]
+fn all_members_know_the_newest_settings_after_crashes_and_copies() {
+    for (tail_bytes_max, by_snapshot) in [(1 << 20, false), (0, true)] {
+        let mut world = World::new(3, tail_bytes_max);
+        let leader = world.leader();
+        assert_eq!(known(&world), [PartitionSettings::default(); 3]);
+        renew(&mut world, leader, 3).unwrap();
+        world.settle(&[0, 1, 2]);
+        assert_eq!(known(&world), [settings(3); 3]);
+
+        let behind = (leader + 1) % 3;
+        world.crash(behind);
+        renew(&mut world, leader, 4).unwrap();
+        let end = world.partition(leader).report().end;
+        for version in [2, 4] {
+            renew(&mut world, leader, version).unwrap();
+        }
+        assert_eq!(world.partition(leader).report().end, end, "nothing is written that the group knows");
+        for count in 0..300u32 {
+            let (partition, item) = (world.partition(leader), item(&"x".repeat(2000)));
+            let put = async move { partition.put(&[11 + (count % 8) as u8], &item).await };
+            world.run(5 * SECOND, put).unwrap().unwrap();
+        }
+        world.start(behind);
+        world.settle(&[0, 1, 2]);
+        assert_eq!(world.network.snapshots.get() > 0, by_snapshot);
+        assert_eq!(known(&world), [settings(4); 3]);
+
+        (0..3).for_each(|core| world.crash(core));
+        (0..3).for_each(|core| world.start(core));
+        world.leader();
+        world.settle(&[0, 1, 2]);
+        assert_eq!(known(&world), [settings(4); 3]);
+    }
+}
+
+#[test]
+fn a_new_member_knows_the_settings_whatever_it_keeps() {
+    for kind in [MemberKind::Storage, MemberKind::Log] {
+        let mut world = World::new(6, 1 << 20);
+        let leader = world.leader();
+        renew(&mut world, leader, 3).unwrap();
+        let gone = (leader + 1) % 3;
+        world.crash(gone);
+        world.start(3);
+        let add = Seat { member: world.reserve_number(leader), kind, place: place(3) };
+        world.create(3, add.into());
+        world.partition(leader).membership().swap(seat(gone).member, add).unwrap();
+        let knows = |world: &World| world.partition(3).settings() == settings(3);
+        assert!(world.until(10 * SECOND, knows), "{kind:?}");
+        world.crash(3);
+        world.start(3);
+        assert!(world.until(10 * SECOND, knows), "{kind:?}, after a restart");
+    }
+}
+
+#[test]
+fn a_log_replica_that_begins_anew_knows_the_settings_whatever_is_lost_on_the_way() {
+    for seed in seeds(8) {
+        let mut world = World::new(seed, 1 << 20);
+        let leader = world.leader();
+        renew(&mut world, leader, 3).unwrap();
+        let gone = (leader + 1) % 3;
+        world.crash(gone);
+        world.start(3);
+        let member = world.reserve_number(leader);
+        let add = Seat { member, kind: MemberKind::Log, place: place(3) };
+        world.create(3, add.into());
+        world.network.faults.set(3);
+        world.partition(leader).membership().swap(seat(gone).member, add).unwrap();
+        let has_begun = |world: &World| world.partition(3).applied() > Slot(0);
+        assert!(world.until(30 * SECOND, has_begun));
+        assert_eq!(world.partition(3).settings(), settings(3));
+    }
+}
+
+#[test]
+fn a_follower_refuses_settings_and_names_the_leader() {
+    let mut world = World::new(4, 1 << 20);
+    let leader = world.leader();
+    let refused = renew(&mut world, (leader + 1) % 3, 1);
+    assert!(matches!(refused, Err(WriteError::NotLeader(_))), "{refused:?}");
+}
+
+#[test]
+fn an_older_version_is_not_written_behind_a_newer_one_that_is_under_way() {
+    let mut world = World::new(5, 1 << 20);
+    let leader = world.leader();
+    world.settle(&[0, 1, 2]);
+    world.cut_off(leader, true);
+    let end = world.partition(leader).report().end;
+    let answered = Rc::new(Cell::new(0));
+    for version in [5, 4] {
+        let (partition, count) = (world.partition(leader), answered.clone());
+        world.runtime.spawn(async move {
+            partition.renew_settings(settings(version)).await.unwrap();
+            count.set(count.get() + 1);
+        });
+        world.pass(Duration::from_millis(50));
+        assert_eq!((answered.get(), world.partition(leader).report().end), (0, end.next()), "{version}");
+    }
+    world.cut_off(leader, false);
+    assert!(world.until(5 * SECOND, |_| answered.get() == 2));
+    world.settle(&[0, 1, 2]);
+    assert_eq!(known(&world), [settings(5); 3]);
+    // A start hears of the last settings in the log only.
+    (0..3).for_each(|core| world.crash(core));
+    (0..3).for_each(|core| world.start(core));
+    world.leader();
+    world.settle(&[0, 1, 2]);
+    assert_eq!(known(&world), [settings(5); 3]);
+}

@@ -1,0 +1,514 @@
+//! Cores with one member each of one group, on disks in memory, a small network and virtual time.
+//!
+//! The network delays, loses and repeats messages, and can be cut. A disk's writes complete in any order
+//! when nothing else is ready. A core that crashes loses its tasks and the writes that were under way.
+
+mod requests;
+mod tables;
+
+use crate::harness::small_engine;
+pub use crate::harness::{GENERATION, TestPartition, TestShard, item, place, seat};
+use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime};
+use evenkeel_host::{BLOCK_BYTES, FileId, Runtime};
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{AttributeValue, ItemView, PartitionId, Place, TableId, Timestamp, encode_item};
+use evenkeel_partition::{Body, CoreConfig, CoreMessage, GroupMessage, Outbox, RangeRequest, Referee, Shard};
+use evenkeel_paxos::{Member, MemberId, Message, Standing};
+use evenkeel_storage::tree::page::PAGE_MAGIC;
+use evenkeel_storage::wal::frame::{self, FrameHeader};
+use evenkeel_storage::{Engine, EngineConfig, OpenError};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::rc::Rc;
+use std::time::Duration;
+
+pub use evenkeel_host::memory::seeds;
+pub use requests::*;
+pub use tables::*;
+
+pub const ID: PartitionId = PartitionId(7);
+/// Interval between marks of a group that receives writes.
+pub const MARK_INTERVAL: Duration = Duration::from_secs(4);
+
+/// Keys and stored items.
+pub type Items = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// Given sender, receiver and message, returns an extra delay, or `None` to lose the message.
+pub type Shaper = Box<dyn Fn(usize, usize, &GroupMessage) -> Option<Duration>>;
+/// Changes the configuration of a core.
+pub type Tuning = fn(&mut EngineConfig, &mut CoreConfig);
+
+/// What happens to messages.
+pub struct Network {
+    runtime: TestRuntime,
+    random: RefCell<Random>,
+    shards: RefCell<Vec<Option<Rc<TestShard>>>>,
+    /// One message in this many is lost, and one is repeated; none if 0.
+    pub faults: Cell<u64>,
+    /// How long a core takes for each message; it handles them one after another.
+    pub work: Cell<Duration>,
+    /// Until when each core is busy with what has been sent to it.
+    busy_until_ns: RefCell<[u64; 4]>,
+    /// Links that carry nothing, by sender and receiver.
+    cut: RefCell<BTreeSet<(usize, usize)>>,
+    /// Messages that carried a piece of a snapshot, and the slots of these snapshots.
+    pub snapshots: Cell<u64>,
+    pub bases: RefCell<BTreeSet<u64>>,
+    /// Messages that carried entries to be accepted, and those that acknowledged entries.
+    pub accepts: Cell<u64>,
+    pub acknowledgements: Cell<u64>,
+    /// Messages that only said what is chosen.
+    pub notices: Cell<u64>,
+    /// A core with a program that does not know splits.
+    pub old: Cell<Option<usize>>,
+    pub shaper: RefCell<Option<Shaper>>,
+}
+
+impl Network {
+    /// The member on a core, if that is up.
+    pub fn serving(&self, core: usize) -> Option<Rc<TestPartition>> {
+        let shard = self.shards.borrow()[core].clone()?;
+        shard.serving(ID, GENERATION)
+    }
+
+    /// How long it takes from now until a core has dealt with a message that arrives after `delay`.
+    fn dealt_with_after(&self, to: usize, delay: Duration) -> Duration {
+        let (now_ns, busy) = (self.runtime.now_ns(), &mut self.busy_until_ns.borrow_mut()[to]);
+        let arrives_ns = now_ns + delay.as_nanos() as u64;
+        if self.work.get().is_zero() {
+            return delay;
+        }
+        *busy = arrives_ns.max(*busy) + self.work.get().as_nanos() as u64;
+        Duration::from_nanos(*busy - now_ns)
+    }
+}
+
+/// The way out of one core.
+struct Link {
+    network: Rc<Network>,
+    from: usize,
+}
+
+impl Outbox for Link {
+    fn reads_splits(&self, to: Place) -> bool {
+        self.network.old.get().is_none_or(|old| place(old) != to)
+    }
+
+    fn reads_duties(&self, to: Place) -> bool {
+        self.reads_splits(to)
+    }
+
+    fn send(&self, to: Place, message: CoreMessage) {
+        let (network, from, to) = (self.network.clone(), self.from, to.node.0 as usize - 1);
+        let faults = network.faults.get();
+        let mut random = network.random.borrow_mut();
+        match &message {
+            CoreMessage::Group(GroupMessage { body: Body::Piece(piece), .. }) if !piece.items.is_empty() => {
+                network.bases.borrow_mut().insert(piece.base.slot.0);
+                network.snapshots.set(network.snapshots.get() + 1);
+            }
+            CoreMessage::Group(GroupMessage {
+                body: Body::Consensus { message: Message::Accepted { .. }, .. },
+                ..
+            }) => network.acknowledgements.set(network.acknowledgements.get() + 1),
+            CoreMessage::Group(GroupMessage {
+                body: Body::Consensus { message: Message::Commit { .. }, .. },
+                ..
+            }) => network.notices.set(network.notices.get() + 1),
+            CoreMessage::Group(GroupMessage {
+                body: Body::Consensus { message: Message::Accept { .. }, entries, .. },
+                ..
+            }) if !entries.is_empty() => network.accepts.set(network.accepts.get() + 1),
+            _ => {}
+        }
+        if network.cut.borrow().contains(&(from, to)) || faults > 0 && random.once_in(faults) {
+            return;
+        }
+        let extra = match (&message, &*network.shaper.borrow()) {
+            (CoreMessage::Group(message), Some(shaper)) => shaper(from, to, message),
+            _ => Some(Duration::ZERO),
+        };
+        let Some(extra) = extra else { return };
+        let copies = if faults > 0 && random.once_in(faults) { 2 } else { 1 };
+        for message in std::iter::repeat_n(message, copies) {
+            let delay = Duration::from_micros(20 + random.below(if faults > 0 { 3000 } else { 100 }));
+            let delay = network.dealt_with_after(to, delay + extra);
+            let network = network.clone();
+            self.network.runtime.spawn(async move {
+                network.runtime.sleep(delay).await;
+                let shard = network.shards.borrow().get(to).cloned().flatten();
+                if let Some(shard) = shard.filter(|_| !network.cut.borrow().contains(&(from, to))) {
+                    shard.receive(place(from), message);
+                }
+            });
+        }
+    }
+}
+
+/// How the engines of all cores are set up.
+pub fn engine_config(core: usize) -> EngineConfig {
+    small_engine(place(core), 64 << 20)
+}
+
+pub struct World {
+    pub runtime: TestRuntime,
+    pub random: Random,
+    pub network: Rc<Network>,
+    disks: Vec<MemoryDisk>,
+    pub engines: Vec<Option<Engine<MemoryDisk, TestRuntime>>>,
+    /// The lives of the cores that are up.
+    lives: Vec<Option<TestRuntime>>,
+    tail_bytes_max: u64,
+    /// No time passes while a disk has anything to do.
+    pub are_disks_prompt: bool,
+    referee: Option<Rc<dyn Referee>>,
+    tuning: Tuning,
+}
+
+impl Drop for World {
+    /// Tasks and cores hold each other, and with them the disks.
+    fn drop(&mut self) {
+        self.network.shards.borrow_mut().iter_mut().for_each(|shard| *shard = None);
+        self.engines.clear();
+        self.runtime.stop();
+    }
+}
+
+impl World {
+    /// A group of three, on three cores, and a spare core that a member may move to.
+    pub fn new(seed: u64, tail_bytes_max: u64) -> World {
+        World::with_referee(seed, tail_bytes_max, None)
+    }
+
+    /// The same, on cores that ask a referee.
+    pub fn with_referee(seed: u64, tail_bytes_max: u64, referee: Option<Rc<dyn Referee>>) -> World {
+        World::tuned(seed, tail_bytes_max, referee, |_, _| ())
+    }
+
+    /// The same, with other limits.
+    pub fn tuned(seed: u64, tail_bytes_max: u64, referee: Option<Rc<dyn Referee>>, tuning: Tuning) -> World {
+        println!("seed={seed}");
+        let runtime = TestRuntime::new(seed);
+        let network = Rc::new(Network {
+            runtime: runtime.clone(),
+            random: RefCell::new(Random::new(seed ^ 1)),
+            shards: RefCell::new(vec![None; 4]),
+            faults: Cell::new(0),
+            work: Cell::default(),
+            busy_until_ns: RefCell::default(),
+            cut: RefCell::default(),
+            snapshots: Cell::new(0),
+            bases: RefCell::default(),
+            accepts: Cell::new(0),
+            acknowledgements: Cell::new(0),
+            notices: Cell::new(0),
+            old: Cell::default(),
+            shaper: RefCell::default(),
+        });
+        let mut world = World {
+            runtime,
+            random: Random::new(seed),
+            network,
+            disks: (0..4).map(|_| MemoryDisk::held()).collect(),
+            engines: vec![None; 4],
+            lives: vec![None; 4],
+            tail_bytes_max,
+            are_disks_prompt: false,
+            referee,
+            tuning,
+        };
+        for core in 0..3 {
+            world.start(core);
+            world.create(core, seat(core).into());
+        }
+        world
+    }
+
+    /// Creates a member on a core.
+    pub fn create(&mut self, core: usize, member: Member) {
+        self.create_of(ID, core, member);
+    }
+
+    /// Creates a member of another group with the same founders.
+    pub fn create_of(&mut self, id: PartitionId, core: usize, member: Member) {
+        let (shard, founders) = (self.shard(core), [seat(0), seat(1), seat(2)]);
+        let row = encode_item(&PartitionRow { id, ..row() }.to_attributes());
+        self.runtime.block_on(&self.disks[core], shard.create_member(id, &row, &founders, member)).unwrap();
+    }
+
+    /// Has a leader reserve a number for a new member.
+    pub fn reserve_number(&mut self, leader: usize) -> MemberId {
+        let partition = self.partition(leader);
+        self.run(Duration::from_secs(5), async move { partition.membership().reserve_number().await })
+            .unwrap()
+            .unwrap()
+    }
+
+    /// Starts a core on what its disk holds.
+    pub fn start(&mut self, core: usize) {
+        let runtime = self.runtime.begin_life();
+        self.lives[core] = Some(runtime.clone());
+        let outbox = Rc::new(Link { network: self.network.clone(), from: core });
+        let mut core_config = CoreConfig::new(place(core), outbox);
+        (core_config.tail_bytes_max, core_config.piece_bytes) = (self.tail_bytes_max, 64 << 10);
+        core_config.read_back_bytes = 0;
+        core_config.mark_interval_ns = MARK_INTERVAL.as_nanos() as u64;
+        core_config.referee = self.referee.clone();
+        let mut config = engine_config(core);
+        (self.tuning)(&mut config, &mut core_config);
+        let disk = self.disks[core].clone();
+        let opening = Engine::open(disk.clone(), runtime.clone(), config.clone());
+        let opened = match self.runtime.block_on(&disk, opening) {
+            Err(OpenError::Corrupt { .. }) => {
+                let salvaging = Engine::salvage(disk.clone(), runtime.clone(), config);
+                self.runtime.block_on(&disk, salvaging)
+            }
+            opened => opened,
+        };
+        let (engine, recovery) = opened.unwrap();
+        self.engines[core] = Some(engine.clone());
+        let shard = Shard::open(engine, runtime, core_config, &recovery).unwrap();
+        self.network.shards.borrow_mut()[core] = Some(Rc::new(shard));
+    }
+
+    /// Stops a core at once; some sectors of the writes under way are on its disk.
+    pub fn crash(&mut self, core: usize) {
+        self.lives[core].take().into_iter().for_each(|life| life.end_life());
+        self.network.shards.borrow_mut()[core] = None;
+        self.engines[core] = None;
+        let keeps = self.random.below(3);
+        let mut random = self.random.clone();
+        self.random.bits();
+        self.disks[core] = self.disks[core].cut_power(|_, _, _| match keeps {
+            0 => false,
+            1 => true,
+            _ => random.once_in(2),
+        });
+    }
+
+    /// The disk of a core as it is now, without what is being written.
+    pub fn copy_disk(&self, core: usize) -> MemoryDisk {
+        self.disks[core].cut_power(|_, _, _| false)
+    }
+
+    /// Gives a core that is down the copy of a disk.
+    pub fn put_back(&mut self, core: usize, copy: MemoryDisk) {
+        assert!(!self.is_up(core));
+        self.disks[core] = copy;
+    }
+
+    /// Changes a bit in every leaf on the disk of a core. The core must be down, so that it has no leaf in memory.
+    pub fn rot_leaves(&mut self, core: usize) {
+        assert!(!self.is_up(core));
+        let content = self.disks[core].content(FileId::Pages);
+        let is_leaf = |block: &[u8]| block[..4] == PAGE_MAGIC.to_le_bytes() && block[6] == 1;
+        let leaves = content.chunks(BLOCK_BYTES).enumerate().filter(|(_, block)| is_leaf(block));
+        let leaves: Vec<usize> = leaves.map(|(at, _)| at).collect();
+        assert!(!leaves.is_empty(), "there is no tree yet");
+        leaves.iter().for_each(|at| self.disks[core].rot(FileId::Pages, (at * BLOCK_BYTES) as u64 + 77, 3));
+    }
+
+    /// In the log of a core that is down, changes a bit of the last frame that has records and a later frame to cover
+    /// it.
+    pub fn rot_log(&mut self, core: usize) {
+        let disk = &self.disks[core];
+        let content = disk.content(FileId::Segment(0));
+        let (mut at, mut frames) = (0, Vec::new());
+        while let Some(claim) = content.get(at..).and_then(|rest| frame::claim(rest, rest.len())) {
+            let Ok((header, _)) = frame::open(&content[at..at + claim.frame_bytes]) else { break };
+            frames.push((at as u64, header));
+            at += claim.frame_bytes;
+        }
+        let durable = frames.iter().map(|(_, header)| header.durable).max().unwrap();
+        let covered =
+            |(_, header): &&(u64, FrameHeader)| header.sequence <= durable && header.record_count > 0;
+        let (offset, _) = frames.iter().rev().find(covered).unwrap();
+        disk.rot(FileId::Segment(0), offset + 200, 1);
+    }
+
+    /// Falsifies the content of a core while nobody writes, and leaves every checksum right.
+    pub fn falsify(&mut self, core: usize, key: &[u8], image: &[u8]) {
+        let (_, mut items) = self.content(core);
+        items.iter_mut().find(|item| item.0 == key).expect("there is such a key").1 = image.to_vec();
+        let engine = self.engines[core].clone().unwrap();
+        let base = engine.position(ID, self.partition(core).applied()).unwrap();
+        let falsified = async move {
+            let mut items = items.into_iter().map(|(key, image)| (Rc::from(key), Rc::from(image)));
+            let content = engine.load_content(ID, async || items.next()).await.unwrap();
+            let prepared = engine.prepare(ID, content, &[]).await.unwrap();
+            prepared.install(base, Timestamp(0)).unwrap().until_durable().await.unwrap();
+        };
+        self.run(Duration::from_secs(5), falsified).unwrap();
+    }
+
+    pub fn is_up(&self, core: usize) -> bool {
+        self.network.shards.borrow()[core].is_some()
+    }
+
+    /// Cuts a core off from all others, or joins it again.
+    pub fn cut_off(&self, core: usize, cut: bool) {
+        for other in (0..4).filter(|&other| other != core) {
+            self.cut(core, other, cut);
+            self.cut(other, core, cut);
+        }
+    }
+
+    /// Cuts one direction of a link, or joins it again.
+    pub fn cut(&self, from: usize, to: usize, cut: bool) {
+        let mut links = self.network.cut.borrow_mut();
+        if cut {
+            links.insert((from, to));
+        } else {
+            links.remove(&(from, to));
+        }
+    }
+
+    pub fn heal(&self) {
+        self.network.cut.borrow_mut().clear();
+        self.network.faults.set(0);
+    }
+
+    pub fn shard(&self, core: usize) -> Rc<TestShard> {
+        self.network.shards.borrow()[core].clone().unwrap()
+    }
+
+    pub fn partition(&self, core: usize) -> Rc<TestPartition> {
+        self.shard(core).serving(ID, GENERATION).unwrap()
+    }
+
+    /// One turn: what is ready runs; then a write completes, or time moves.
+    pub fn turn(&mut self) {
+        self.runtime.run_ready();
+        let busy: Vec<usize> =
+            (0..4).filter(|&core| self.is_up(core) && !self.disks[core].in_flight().is_empty()).collect();
+        if !busy.is_empty() && (self.are_disks_prompt || !self.random.once_in(4)) {
+            let disk = &self.disks[busy[self.random.below(busy.len() as u64) as usize]];
+            let flying = disk.in_flight();
+            disk.complete(flying[self.random.below(flying.len() as u64) as usize]);
+        } else {
+            assert!(self.runtime.next_timer(), "support is sent for ever");
+        }
+    }
+
+    /// Turns until `over` holds, at most for this long; returns whether it did.
+    pub fn until(&mut self, patience: Duration, mut over: impl FnMut(&World) -> bool) -> bool {
+        let end_ns = self.runtime.now_ns() + patience.as_nanos() as u64;
+        while self.runtime.now_ns() < end_ns {
+            self.runtime.run_ready();
+            if over(self) {
+                return true;
+            }
+            self.turn();
+        }
+        false
+    }
+
+    pub fn pass(&mut self, duration: Duration) {
+        self.until(duration, |_| false);
+    }
+
+    /// Runs a future with everything else, at most for this long.
+    pub fn run<T: 'static>(
+        &mut self,
+        patience: Duration,
+        future: impl Future<Output = T> + 'static,
+    ) -> Option<T> {
+        let result: Rc<RefCell<Option<T>>> = Rc::default();
+        let slot = result.clone();
+        self.runtime.spawn(async move { *slot.borrow_mut() = Some(future.await) });
+        self.until(patience, |_| result.borrow().is_some());
+        result.take()
+    }
+
+    /// The core whose member leads and answers reads, once there is one.
+    #[track_caller]
+    pub fn leader(&mut self) -> usize {
+        for _ in 0..200 {
+            for core in 0..4 {
+                if !self.is_up(core) {
+                    continue;
+                }
+                let Some(partition) = self.shard(core).serving(ID, GENERATION) else { continue };
+                if partition.standing() != Standing::Leader {
+                    continue;
+                }
+                let read = async move { partition.get(&[11]).await.is_ok() };
+                if self.run(Duration::from_secs(2), read) == Some(true) {
+                    return core;
+                }
+            }
+            self.pass(Duration::from_millis(100));
+        }
+        let here = (0..4).filter(|&core| self.network.serving(core).is_some());
+        let states: Vec<String> = here.map(|core| self.describe(core)).collect();
+        panic!("nobody leads: {states:#?}");
+    }
+
+    /// Everything applied on a core, and up to which slot.
+    pub fn content(&mut self, core: usize) -> (u64, Items) {
+        let reading = read_all(self.partition(core));
+        self.run(Duration::from_secs(5), reading).expect("an eventual read waits for nobody")
+    }
+
+    /// What a member says of itself.
+    pub fn describe(&self, core: usize) -> String {
+        let partition = self.partition(core);
+        let redirect = partition.redirect();
+        format!(
+            "core {core}: {:?}, applied {} of {}, leader {:?}, members {:?}",
+            partition.standing(),
+            partition.applied(),
+            partition.report().end,
+            redirect.leader,
+            redirect.members.configuration.ids(),
+        )
+    }
+
+    /// Waits until these cores have applied the same slot, and checks that they hold the same.
+    pub fn settle(&mut self, cores: &[usize]) {
+        let same = |world: &World| {
+            let applied: BTreeSet<u64> =
+                cores.iter().map(|&core| world.partition(core).applied().0).collect();
+            applied.len() == 1
+        };
+        if !self.until(Duration::from_secs(30), same) {
+            let states: Vec<String> = cores.iter().map(|&core| self.describe(core)).collect();
+            panic!("not all get to the same slot: {states:#?}");
+        }
+        let contents: Vec<_> = cores.iter().map(|&core| self.content(core)).collect();
+        for (at, content) in contents.iter().enumerate() {
+            assert!(*content == contents[0], "cores {} and {} differ", cores[at], cores[0]);
+        }
+    }
+}
+
+/// Everything that a member has applied, and up to which slot.
+pub async fn read_all(member: Rc<TestPartition>) -> (u64, Items) {
+    let request = RangeRequest { lower: &[0], ..RangeRequest::all() };
+    let page = member.range_eventual(request).await.unwrap();
+    let items = page.items.iter().map(|(key, image)| (key.to_vec(), image.to_vec())).collect();
+    (page.applied.0, items)
+}
+
+pub fn row() -> PartitionRow {
+    PartitionRow {
+        table: TableId(3),
+        lower: vec![10],
+        upper: Some(vec![20]),
+        id: ID,
+        generation: GENERATION,
+        founders: Vec::new(),
+        replicas: Vec::new(),
+        unmade: Vec::new(),
+        split: None,
+        parent: None,
+    }
+}
+
+pub fn text(stored: &[u8]) -> String {
+    match ItemView::check(stored).unwrap().to_attributes().get("text") {
+        Some(AttributeValue::S(text)) => text.clone(),
+        other => panic!("not an item of this test: {other:?}"),
+    }
+}

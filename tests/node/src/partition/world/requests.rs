@@ -1,0 +1,79 @@
+//! Requests that many tests make of a group: puts, reads, conditions, comparisons, and updates that count; and who
+//! answers for its halves.
+
+use super::{ID, TestPartition, World, item, text};
+use crate::harness::SECOND;
+use evenkeel_expression::{Action, Comparator, Condition, Operand, Path, Test, Update, UpdateView};
+use evenkeel_model::item::Wanted;
+use evenkeel_model::{AttributeValue, Attributes, ItemView, encode_item};
+use evenkeel_partition::{Change, Outcome, RequestToken, Terms, WriteError, Written};
+use std::rc::Rc;
+
+/// Puts an item with this text at a core; nothing if there is no answer.
+pub fn put(world: &mut World, core: usize, key: u8, value: &str) -> Option<Result<(), WriteError>> {
+    let (partition, item) = (world.partition(core), item(value));
+    world.run(5 * SECOND, async move { partition.put(&[key], &item).await })
+}
+
+/// The text that a strongly consistent read at a core finds; nothing if it is refused or not answered.
+pub fn get(world: &mut World, core: usize, key: u8) -> Option<Option<String>> {
+    let partition = world.partition(core);
+    let read = world.run(5 * SECOND, async move { partition.get(&[key]).await })?;
+    Some(read.ok()?.as_deref().map(text))
+}
+
+/// `count` rises by one; yields it as it was after this write.
+pub async fn count_up(partition: &TestPartition, key: &[u8], token: RequestToken) -> Result<u64, WriteError> {
+    let terms = Terms { return_new: Wanted::Item, token: Some(token), ..Terms::default() };
+    let written = add_one(partition, key, terms).await?;
+    Ok(count_of(&written.new.unwrap()))
+}
+
+/// Adds one to `count` of an item, which is made if it is not there.
+pub async fn add_one(partition: &TestPartition, key: &[u8], terms: Terms<'_>) -> Result<Written, WriteError> {
+    let mut update = Update::default();
+    update.actions.push(Action::Add(Path::attribute("count"), AttributeValue::N(1.into())));
+    let program = update.encode();
+    let key_item = encode_item(&Attributes::from_iter([("pk", AttributeValue::N(11.into()))]));
+    let change = Change::Update { program: UpdateView::check(&program).unwrap(), key_item: &key_item };
+    match partition.write(key, change, terms).await? {
+        Outcome::Written(written) => Ok(written),
+        Outcome::ConditionFailed { .. } => panic!("there is no condition"),
+    }
+}
+
+/// The condition `text = VALUE`.
+pub fn text_is(value: &str) -> Vec<u8> {
+    let mut condition = Condition::default();
+    let value = Operand::Value(AttributeValue::S(value.to_owned()));
+    condition.test(Test::Compare(Comparator::Equal, Operand::Path(Path::attribute("text")), value));
+    condition.encode()
+}
+
+/// Has a leader compare what all members hold now; yields the number of the comparison.
+pub fn begin_comparison(world: &mut World, leader: usize) -> u64 {
+    let is_idle = |world: &World| {
+        let last = world.partition(leader).scrub().comparison();
+        last.number == 0 || last.is_over
+    };
+    assert!(world.until(60 * SECOND, is_idle));
+    world.partition(leader).scrub().compare().unwrap()
+}
+
+/// The `count` of a stored item.
+pub fn count_of(image: &[u8]) -> u64 {
+    match ItemView::check(image).unwrap().to_attributes().get("count") {
+        Some(AttributeValue::N(count)) => count.to_string().parse().unwrap(),
+        other => panic!("not an item of this test: {other:?}"),
+    }
+}
+
+/// The member that leads a half of the partition, once there is one.
+pub fn half(world: &mut World, at: usize) -> Rc<TestPartition> {
+    let find = |world: &World| {
+        let here = |core| world.shard(core).heirs(ID).get(at).filter(|half| half.serves()).cloned();
+        (0..3).find_map(here)
+    };
+    assert!(world.until(20 * SECOND, |world| find(world).is_some()), "nobody leads half {at}");
+    find(world).unwrap()
+}

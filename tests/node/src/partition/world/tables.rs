@@ -1,0 +1,104 @@
+//! Tables whose partitions do more than keep items, and keys as clients make them.
+
+use super::{ID, Items, World, row};
+use evenkeel_model::aside::Margin;
+use evenkeel_model::catalogue::duties::{Expiry, GlobalIndex, IndexStatus, LocalIndex, Stream, StreamView};
+use evenkeel_model::catalogue::{Duties, TableRow};
+use evenkeel_model::index::{IndexKey, Projection};
+use evenkeel_model::key::encode_key;
+use evenkeel_model::{
+    AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, KeyValue, TableId, encode_item,
+};
+use evenkeel_partition::WriteError;
+use evenkeel_storage::RangeQuery;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(5);
+
+fn attribute(name: &str, key_type: KeyType) -> KeyAttribute {
+    KeyAttribute { name: name.to_owned(), key_type }
+}
+
+/// A stream that is on since a version, and shows everything.
+pub fn stream(since: u64) -> Duties {
+    let stream = Stream { view: StreamView::NewAndOldImages, since, made_ms: 0, is_on: true };
+    Duties { stream: Some(stream), ..Duties::default() }
+}
+
+/// A global index by `group`, which holds nothing else.
+pub fn by_group(table: u64) -> Duties {
+    let index = GlobalIndex {
+        name: "byGroup".into(),
+        table: TableId(table),
+        status: IndexStatus::Active,
+        made_ms: 0,
+        key: IndexKey { partition: vec![attribute("group", KeyType::S)], sort: Vec::new() },
+        projection: Projection::KeysOnly,
+    };
+    Duties { global: vec![index], ..Duties::default() }
+}
+
+/// A local index by `value`, with the id 2, which holds nothing else.
+pub fn by_value() -> Duties {
+    let sort = attribute("value", KeyType::N);
+    let index = LocalIndex { id: 2, name: "byValue".into(), sort, projection: Projection::KeysOnly };
+    Duties { local: vec![index], ..Duties::default() }
+}
+
+/// Items expire at `until`.
+pub fn expiry() -> Duties {
+    Duties { expiry: Some(Expiry { attribute: "until".into() }), ..Duties::default() }
+}
+
+/// The stored row of the partition's table as of a version.
+pub fn table(version: u64, duties: Duties) -> Vec<u8> {
+    let schema =
+        KeySchema { partition: attribute("id", KeyType::S), sort: Some(attribute("number", KeyType::N)) };
+    let duties = Duties { version, ..duties };
+    let table = TableRow { version, duties, ..TableRow::new(row().table, "orders", schema) };
+    encode_item(&table.to_attributes())
+}
+
+/// Has a member tell its group what the table has it do as of a version.
+pub fn renew(world: &mut World, core: usize, version: u64, duties: Duties) -> Result<(), WriteError> {
+    let (partition, table) = (world.partition(core), table(version, duties));
+    world
+        .run(PATIENCE, async move { partition.changelog().renew_table(&table).await })
+        .expect("it is answered")
+}
+
+/// A partition key whose items lie between the keys 11 and 19 of the group. Different names give different ones.
+pub fn partition_key(name: &str) -> KeyValue {
+    let mut all = (0u32..).map(|number| KeyValue::S(format!("{name} {number}")));
+    all.find(|key| (11..19).contains(&encode_key(key, None)[0])).expect("one in 32 does")
+}
+
+/// An item with these attributes.
+pub fn item_of(pairs: &[(&str, AttributeValue)]) -> Vec<u8> {
+    encode_item(&pairs.iter().cloned().collect::<Attributes>())
+}
+
+pub fn number(value: u64) -> AttributeValue {
+    AttributeValue::N(value.into())
+}
+
+/// Everything that a core has applied, whether it is an item or not.
+pub fn rows(world: &mut World, core: usize) -> Items {
+    let engine = world.engines[core].clone().expect("it is up");
+    let query = RangeQuery {
+        lower: Vec::new(),
+        upper: None,
+        reverse: false,
+        items_max: usize::MAX,
+        bytes_max: usize::MAX,
+    };
+    let read = async move { engine.range(ID, query).await.expect("it can be read") };
+    let page = world.run(PATIENCE, read).expect("it is answered");
+    assert!(!page.more, "one page holds it");
+    page.items.iter().map(|(key, image)| (key.to_vec(), image.to_vec())).collect()
+}
+
+/// Where the partition keeps rows of its own.
+pub fn margin() -> Margin {
+    Margin::of(&row().lower)
+}
