@@ -332,12 +332,17 @@ fn unique_id(transport: &impl Transport) -> u128 {
     u128::from(transport.random()) << 64 | u128::from(transport.random())
 }
 
-/// Exponential backoff between the retries of a transaction or one of its steps.
-pub struct Backoff(Duration);
+/// Exponential backoff with jitter. The default is that of transactions.
+pub struct Backoff {
+    /// The next pause; half of it is jitter.
+    pub next: Duration,
+    /// The longest pause.
+    pub max: Duration,
+}
 
 impl Default for Backoff {
     fn default() -> Self {
-        Backoff(PAUSE_FIRST)
+        Backoff { next: PAUSE_FIRST, max: PAUSE_MAX }
     }
 }
 
@@ -348,9 +353,9 @@ impl Backoff {
         Caller(transport): Caller<'_, T>,
         deadline: T::Instant,
     ) -> bool {
-        let half_us = self.0.as_micros() as u64 / 2;
+        let half_us = self.next.as_micros() as u64 / 2;
         let jittered = Duration::from_micros(half_us + transport.random() % (half_us + 1));
-        self.0 = (2 * self.0).min(PAUSE_MAX);
+        self.next = (2 * self.next).min(self.max);
         let is_in_time = transport.now() + jittered < deadline;
         if is_in_time {
             transport.sleep(jittered).await;

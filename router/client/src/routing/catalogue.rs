@@ -7,7 +7,7 @@ use crate::limits::{CATALOGUE_PAUSE_FIRST, RANGE_BYTES_MAX};
 use arc_swap::ArcSwapOption;
 use evenkeel_caller::{Caller, Error, Hint, LaneChoice, Outcome, Replicas, Route, Target};
 use evenkeel_expression::{Comparator, Condition, Operand, Path, Test};
-use evenkeel_model::catalogue::{self, RowError, TableRow, TableStatus};
+use evenkeel_model::catalogue::{self, RowError, TableRow};
 use evenkeel_model::key::successor;
 use evenkeel_model::{
     AttributeValue, Attributes, Ballot, Generation, ItemView, Number, PartitionId, Slot, TableId,
@@ -24,19 +24,8 @@ pub(crate) const CATALOGUE_GENERATION: Generation = Generation(1);
 /// The catalogue as a table, so that its rows are read like items of any table.
 pub(crate) fn catalogue_table() -> &'static TableRow {
     static TABLE: LazyLock<TableRow> = LazyLock::new(|| TableRow {
-        id: TableId::CATALOGUE,
-        name: String::new(),
-        schema: catalogue::schema(),
-        status: TableStatus::Active,
-        version: 1,
-        created_ms: 0,
-        throughput: None,
-        on_demand_since_ms: None,
-        tags: Default::default(),
-        settings: Default::default(),
-        is_split: false,
-        duties: Default::default(),
         deletion_protection: true,
+        ..TableRow::new(TableId::CATALOGUE, "", catalogue::schema())
     });
     &TABLE
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use evenkeel_client::testing;
 pub use evenkeel_client::testing::inside::CLUSTER;
 use evenkeel_client::testing::inside::{Arrived, Data};
-use evenkeel_model::catalogue::{NodeRow, TableRow, TableStatus, node_key, partition_key};
+use evenkeel_model::catalogue::{NodeRow, TableRow, node_key, partition_key};
 use evenkeel_model::units::Usage;
 use evenkeel_model::{
     Generation, KeyAttribute, KeySchema, KeyType, MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place,
@@ -66,24 +66,11 @@ impl Deref for Cluster {
 
 pub fn table_row(id: u64, name: &str, sort: Option<KeyType>) -> TableRow {
     let attribute = |name: &str, key_type| KeyAttribute { name: name.to_owned(), key_type };
-    TableRow {
-        id: TableId(id),
-        name: name.to_owned(),
-        schema: KeySchema {
-            partition: attribute("pk", KeyType::S),
-            sort: sort.map(|key_type| attribute("sk", key_type)),
-        },
-        status: TableStatus::Active,
-        version: 1,
-        created_ms: 1,
-        throughput: None,
-        on_demand_since_ms: None,
-        deletion_protection: false,
-        tags: Default::default(),
-        settings: Default::default(),
-        is_split: false,
-        duties: Default::default(),
-    }
+    let schema = KeySchema {
+        partition: attribute("pk", KeyType::S),
+        sort: sort.map(|key_type| attribute("sk", key_type)),
+    };
+    TableRow { created_ms: 1, ..TableRow::new(TableId(id), name, schema) }
 }
 
 /// A replica on a node.

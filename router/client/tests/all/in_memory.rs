@@ -1,19 +1,14 @@
 //! The cluster in memory, as the tests of other programs see it.
 
+use crate::number;
 use evenkeel_client::testing::{Cluster, Failure, RefusalCode, Request};
 use evenkeel_client::{Change, Client, Consistency, CreateTable, Error, RangeRequest, TableChange, Terms};
 use evenkeel_expression::{Action, Comparator, Condition, Operand, Path, Test, Update};
 use evenkeel_model::catalogue::{TableRow, TableStatus, Throughput};
 use evenkeel_model::item::Wanted;
 use evenkeel_model::key::encode_key;
-use evenkeel_model::{
-    AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, KeyValue, Number, encode_item,
-};
+use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, KeyValue, encode_item};
 use std::time::Duration;
-
-fn number(value: u64) -> AttributeValue {
-    AttributeValue::N(Number::from(value))
-}
 
 fn port(name: &str) -> Attributes {
     Attributes::from_iter([("port", AttributeValue::S(name.to_owned()))])

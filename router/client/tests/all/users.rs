@@ -1,5 +1,6 @@
 //! Users of the API, as programs follow them that verify requests.
 
+use crate::until;
 use evenkeel_client::Client;
 use evenkeel_client::testing::Cluster;
 use evenkeel_model::Slot;
@@ -9,7 +10,6 @@ use evenkeel_wire::message::{CompareMaps, MapsCompared};
 use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Makes a user with these rights, or changes them.
@@ -24,16 +24,6 @@ async fn follower(cluster: &Cluster) -> Client {
     let mut config = cluster.config();
     config.follow_users = true;
     Client::connect(config).await.unwrap()
-}
-
-/// Lets other tasks run until a condition holds.
-async fn until(is_so: impl Fn() -> bool) {
-    let reached = async {
-        while !is_so() {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), reached).await.expect("it becomes so");
 }
 
 #[tokio::test]

@@ -5,13 +5,12 @@ use super::change::WriteItem;
 use super::get::REQUESTS_AT_ONCE;
 use super::key::ToKey;
 use super::value::ToItem;
-use crate::client::{Client, random};
-use evenkeel_caller::Error;
+use crate::client::Client;
+use evenkeel_caller::{Backoff, Error};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
 
 /// Pause after a write was refused for now; it doubles each time, and half of it is jitter.
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
@@ -114,14 +113,11 @@ async fn persist(client: Client, write: WriteItem) -> Result<(), Error> {
     let deadline = client.deadline();
     let WriteItem { items, deed, demands } = write;
     let (items, deed) = (Items { client: client.until(deadline), ..items }, deed?);
-    let mut pause = PAUSE_FIRST;
+    let mut backoff = Backoff { next: PAUSE_FIRST, max: PAUSE_MAX };
     loop {
         let Err(error) = items.write(&deed, &demands).await else { return Ok(()) };
-        let jittered = pause / 2 + Duration::from_micros(random() % (pause.as_micros() as u64 / 2));
-        if !error.is_retry_safe() || Instant::now() + jittered >= deadline {
+        if !error.is_retry_safe() || !backoff.wait(client.caller(), deadline).await {
             return Err(error);
         }
-        sleep(jittered).await;
-        pause = (2 * pause).min(PAUSE_MAX);
     }
 }
