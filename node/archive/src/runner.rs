@@ -120,7 +120,8 @@ impl<O: Objects, S: Objects, R: Runtime> Desk<O, S, R> {
             Request::Confirm { base, answer } => tell(answer, self.confirm(base).await),
             Request::Tidy { windows, others_from_ms, answer } => {
                 let store = self.store.listing_slowly(TIDY_LISTS_PER_SECOND);
-                let now_ms = self.runtime.wall_ns() / 1_000_000;
+                // The caller has the cluster time. A local clock that is ahead must not expire backups.
+                let now_ms = others_from_ms.min(self.runtime.wall_ns() / 1_000_000);
                 let archive = Archive { store: &store, errs: &*self.errs };
                 let mut retention = self.retention.lock().await;
                 tell(answer, retention.run_on(&archive, &windows, others_from_ms, now_ms).await);

@@ -37,7 +37,7 @@ pub(crate) struct Recoveries {
 }
 
 /// From when on a table can be restored, in milliseconds since the Unix epoch.
-fn earliest_ms(row: &RecoveryRow, now_ms: u64) -> Option<u64> {
+pub fn earliest_ms(row: &RecoveryRow, now_ms: u64) -> Option<u64> {
     Some(row.since_ms?.max(now_ms.saturating_sub(u64::from(row.days) * DAY_MS)))
 }
 
@@ -206,13 +206,5 @@ impl BackupController<'_> {
             self.catalogue.put_recovery(reign, RecoveryRow { since_ms, ..row }).await?;
         }
         Ok(())
-    }
-
-    /// See [`crate::Control::windows`].
-    pub(crate) async fn windows(self) -> Result<Vec<(TableId, u64)>, ControlError> {
-        let now_ms = self.control.now_ms();
-        let rows = self.catalogue.recoveries().await?;
-        self.catalogue.reign()?;
-        Ok(rows.iter().filter_map(|row| Some((row.table, earliest_ms(row, now_ms)?))).collect())
     }
 }

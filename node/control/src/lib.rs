@@ -54,6 +54,7 @@ mod users;
 pub use agent::log_replicas::stand_in_for_failed;
 pub use agent::orphans::see_to_strangers;
 pub use agent::reconfiguration::{Succession, Unfinished};
+pub use backups::earliest_ms;
 pub use control::{Control, ControlParts};
 pub use drop_guard::DropGuard;
 pub use health::census::Overview;

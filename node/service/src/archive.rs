@@ -2,6 +2,7 @@
 
 mod attachment;
 mod maintenance;
+mod retention;
 
 pub use attachment::{Attachment, uses_store};
 pub(crate) use maintenance::maintain;

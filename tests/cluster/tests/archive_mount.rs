@@ -50,6 +50,42 @@ async fn restored_count(cluster: &Cluster, name: &str) -> u64 {
 }
 
 #[tokio::test]
+async fn retention_moves_on_when_its_node_loses_the_store_or_fails() {
+    let directory = data_directory();
+    let data = directory.path();
+    let change = |node: &mut toml::Table| {
+        let id = node["node"]["id"].as_integer().unwrap() as u32;
+        fs::create_dir_all(data.join("archive")).unwrap();
+        mount(data, id, "archive");
+        let section = format!("url = \"file://{}/mount-{id}\"\nevery_seconds = 1", data.display());
+        node.insert("archive".to_owned(), section.parse::<toml::Table>().unwrap().into());
+    };
+    let mut cluster = Cluster::start(binary::evenkeel(), data, change).await;
+    until_failing(&cluster, "", 0).await;
+    cluster.http().await.create_table(TABLE, &[("id", "S")]).await;
+    let on = Some(evenkeel_client::RecoveryChange::On(None));
+    cluster.client.within(TIMEOUT).recovery(TABLE, on).await.unwrap();
+    // A complete pass deletes the cursor.
+    let cursor =
+        fs::read_dir(data.join("archive")).unwrap().next().unwrap().unwrap().path().join("retention");
+    mount(data, 1, "absent");
+    for successor in [1, 2] {
+        // A node makes at most one pass per hour, unless it restarts.
+        cluster.stop(successor).await;
+        fs::write(&cursor, "").unwrap();
+        if successor == 2 {
+            cluster.kill(1).await;
+        }
+        cluster.start_again(successor, binary::evenkeel()).await;
+        let began = Instant::now();
+        while cursor.exists() {
+            assert!(began.elapsed() < TIMEOUT, "node {} does not take over", successor + 1);
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_router_that_starts_without_the_mount_writes_no_job_record() {
     let (directory, store) = (data_directory(), data_directory());
     let change = |node: &mut toml::Table| {

@@ -5,7 +5,7 @@
 use crate::host::BoxFuture;
 use crate::{Control, ControlError, Overview};
 use evenkeel_model::catalogue::SettingsChange;
-use evenkeel_model::{NodeId, Place, TableId, Timestamp};
+use evenkeel_model::{NodeId, Place, Timestamp};
 use evenkeel_wire::message::{
     ArchivedChangeUser, ArchivedCreateFullTable, ArchivedCreateTable, ArchivedRegisterNode,
     ArchivedRestoreTable, ArchivedSetUser, ArchivedUpdateFullTable, ArchivedUpdateTable, ClusterHealth,
@@ -88,9 +88,6 @@ requests! {
     /// Changes a table's point-in-time recovery, if that is wanted, and tells how it is by then. It answers when the
     /// archive has all partitions, or after `patience`.
     backups.change_recovery(table: &'a str, change: Option<RecoveryChange>, patience: Duration) -> Recovery;
-
-    /// The tables that can be restored to any second, and from when on, in milliseconds since the Unix epoch.
-    backups.windows() -> Vec<(TableId, u64)>;
 
     /// Has the archive take everything that a table held at a time, or holds now; yields where that is. After `patience`
     /// it gives up, and the next attempt goes on from there.

@@ -450,8 +450,9 @@ fn a_table_can_be_restored_from_when_on_the_archive_has_had_all_its_partitions()
     let since_ms = recovery(&cluster, None).unwrap().earliest_ms;
     let longer = recovery(&cluster, Some(RecoveryChange::On(None))).unwrap();
     assert_eq!((longer.days, longer.earliest_ms), (Some(7), since_ms), "what was there stays");
-    let windows = |cluster: &Cluster| cluster.run(cluster.control().windows()).unwrap();
-    assert_eq!(windows(&cluster), [(off.table, since_ms.unwrap())]);
+    let key = evenkeel_model::catalogue::recovery_key(off.table);
+    let has_row = |cluster: &Cluster| cluster.run(catalogue(cluster).unwrap().get(&key)).unwrap().is_some();
+    assert!(has_row(&cluster));
 
     assert_eq!(recovery(&cluster, Some(RecoveryChange::Off)), Ok(off));
     cluster.pass(SECOND);
@@ -460,5 +461,5 @@ fn a_table_can_be_restored_from_when_on_the_archive_has_had_all_its_partitions()
     let wrong = recovery(&cluster, Some(RecoveryChange::On(Some(36)))).unwrap_err();
     assert!(wrong.contains("1 to 35 days"), "{wrong}");
     cluster.run(cluster.control().delete_table(TABLE, PATIENCE)).unwrap();
-    assert!(windows(&cluster).is_empty());
+    assert!(!has_row(&cluster));
 }

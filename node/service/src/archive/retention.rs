@@ -1,0 +1,123 @@
+//! Schedules retention on one replica of the catalogue. Another takes over if that node or its store access fails.
+//!
+//! The replicas need not agree: passes that overlap only repeat each other's deletions.
+
+use super::maintenance::archive_state;
+use crate::service::{CATALOGUE_GENERATION, Service};
+use evenkeel_archive::{RebuildError, Window};
+use evenkeel_control::earliest_ms;
+use evenkeel_host::together::all;
+use evenkeel_host::{Disk, ObjectError, Runtime};
+use evenkeel_model::catalogue::{RecoveryRow, recoveries_prefix};
+use evenkeel_model::limits::PAGE_BYTES_MAX;
+use evenkeel_model::{ItemView, PartitionId, Place, key};
+use evenkeel_partition::Job;
+use evenkeel_wire::message::{ArchiveState, Page, Range};
+use evenkeel_wire::{Kind, decode};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Pause between two passes.
+const PASS_INTERVAL: Duration = Duration::from_secs(3600);
+/// A replica checks whether a pass is due on it after this many upload intervals, each of which tests store access.
+const POLL_UPLOADS: u32 = 5;
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);
+
+/// Runs on every core of a node with an archive, and never returns.
+pub async fn run<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, upload_interval: Duration) {
+    let retry = service.shard.health().retry(Job::Archive, None);
+    let mut due_ns = 0;
+    loop {
+        service.runtime.sleep(POLL_INTERVAL_MAX.min(POLL_UPLOADS * upload_interval)).await;
+        let Some(courier) = service.archive.courier() else { continue };
+        if !is_chosen(service).await {
+            retry.succeeded();
+            continue;
+        }
+        if service.runtime.now_ns() < due_ns {
+            continue;
+        }
+        let now_ms = service.shard.wall_ns() / 1_000_000;
+        let Some(windows) = read_windows(service, now_ms).await else { continue };
+        let result = courier.tidy(windows, now_ms).await;
+        retry.record(&result.as_ref().map_err(|error| format!("deleting expired objects: {error}")));
+        if !matches!(result, Err(RebuildError::Store(ObjectError::Away(_)))) {
+            due_ns = service.runtime.now_ns() + PASS_INTERVAL.as_nanos() as u64;
+        }
+        match result {
+            Ok(done) => {
+                tracing::info!(objects = done.objects, bytes = done.bytes, "expired archive objects deleted")
+            }
+            Err(error) => tracing::warn!("archive retention is incomplete: {error}"),
+        }
+    }
+}
+
+async fn is_chosen<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) -> bool {
+    let (own, members) = (service.identity.place, service.catalogue());
+    if !members.contains(&own) {
+        return false;
+    }
+    let ask = async |member| Some((member, archive_state(service, member).await?));
+    let states: Vec<_> = all(members.into_iter().map(ask)).await.into_iter().flatten().collect();
+    choose(&states) == Some(own)
+}
+
+/// The first replica with store access. If all fail, one tries anyway: a full store still accepts deletions.
+fn choose(states: &[(Place, ArchiveState)]) -> Option<Place> {
+    let archiving = states.iter().filter(|(_, state)| state.is_on);
+    archiving.min_by_key(|(place, state)| (state.failure.is_some(), *place)).map(|(place, _)| *place)
+}
+
+/// The recovery windows of all tables, from the catalogue's leader. `None` unless all were read.
+async fn read_windows<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, now_ms: u64) -> Option<Vec<Window>> {
+    let (mut lower, mut leader, mut windows) = (recoveries_prefix(), None, Vec::new());
+    let upper = key::successor(&lower);
+    loop {
+        let range = Range {
+            partition: PartitionId::CATALOGUE,
+            generation: CATALOGUE_GENERATION,
+            consistent: true,
+            reverse: false,
+            items_max: 1000,
+            bytes_max: PAGE_BYTES_MAX as u32,
+            lower: &lower,
+            upper: upper.as_deref(),
+            filter: None,
+        };
+        let response = service.ask_leader(&mut leader, &range, Kind::Page).await?;
+        let page = decode::<Page>(&response).ok()?;
+        for row in page.rows.iter() {
+            let row = RecoveryRow::from_attributes(&ItemView::parse(&row.item).ok()?.to_attributes()).ok()?;
+            windows.extend(earliest_ms(&row, now_ms).map(|from_ms| Window { table: row.table, from_ms }));
+        }
+        if !page.more {
+            return Some(windows);
+        }
+        lower = [&page.last.as_ref()?[..], &[0]].concat();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::NodeId;
+
+    #[test]
+    fn the_first_replica_with_store_access_is_chosen() {
+        let healthy = &ArchiveState { is_on: true, ..ArchiveState::default() };
+        let failing = &ArchiveState { failure: Some("timeout".to_owned()), ..healthy.clone() };
+        let off = &ArchiveState::default();
+        for (states, chosen) in [
+            ([healthy, healthy, failing], Some(1)),
+            ([failing, healthy, healthy], Some(2)),
+            ([failing, off, healthy], Some(3)),
+            ([off, failing, failing], Some(2)),
+            ([off, off, off], None),
+        ] {
+            let places = (1..).map(|node| Place { node: NodeId(node), ..Place::default() });
+            let states: Vec<_> = places.zip(states.map(Clone::clone)).collect();
+            assert_eq!(choose(&states).map(|place| place.node.0), chosen, "{states:?}");
+        }
+    }
+}
