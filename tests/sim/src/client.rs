@@ -1,73 +1,51 @@
-//! Clients: their requests, their retries, and the record of what they saw.
+//! Clients: the workload, and the history of what they saw.
 //!
-//! A client does one operation at a time. An attempt that is not answered in time is repeated, with the same
-//! token, at another replica. After a refusal the `evenkeel-caller` library says where to ask next. An
-//! operation ends as *unknown* if it may have been done without any answer that says so, and as *failed*
-//! only if every attempt was refused.
-//!
-//! Which partition a key is in, clients learn as routers do (`lookups.rs`).
+//! A client runs one operation at a time. Routing, retries, hedging and transactions are the production code of
+//! `evenkeel-caller`, on an executor that follows true time. Each client has its own route cache, so many are stale.
 
-mod lookups;
+pub(crate) mod operation;
+mod transactions;
+pub(crate) mod transport;
 
-use crate::cluster::{Answer, Call, CallToken, Core, Place, Shape};
-use crate::deals::Note;
-use crate::names::partition_number;
+pub use operation::image;
+pub use transport::OLDER_ANSWER_TAKEN;
+
+use crate::cluster::Core;
+use crate::deals::{MARKS_OF_OTHERS, Note};
+use crate::names::{partition_number, there};
 use crate::run::OPERATIONS_MIN;
+use crate::settled;
 use crate::world::{Occurrence, World};
-use evenkeel_caller::{
-    self as caller, BudgetPolicy, Decision, Effect, GiveUp, RetryBudget, RetryPolicy, Route,
-};
+use evenkeel_caller::Route;
 use evenkeel_history::{Consistency, History, Image, Outcome, Request};
-use evenkeel_host::Mistake;
-use evenkeel_host::memory::Random;
-use evenkeel_wire::RefusalCode;
-use lookups::{Known, Way};
+use evenkeel_host::Runtime;
+use evenkeel_host::memory::{Random, TestRuntime};
+use evenkeel_wire::Frame;
+use operation::Operation;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::rc::Rc;
+use std::time::Duration;
+use transport::{Environment, Faults, SimTransport};
 
-/// A client that remembers a way does not look up.
-pub const HIT_NOT_ASKED: Mistake = Mistake("client: an operation whose route is cached is not looked up");
-/// An answer counts although the client has heard something newer since it asked.
-pub const OLDER_ANSWER_TAKEN: Mistake = Mistake("client: an older answer takes the place of a newer route");
-
-/// How long a client waits for an attempt before it makes the next one.
-const PATIENCE_NS: u64 = 150_000_000;
-/// For some attempts it waits only this long, so that the next one is under way at the same time. Doubles
-/// after every eight.
-const IMPATIENCE_NS: u64 = 1_000_000;
-/// Longest time of an operation while things go wrong.
-const DEADLINE_NS: u64 = 2_000_000_000;
-/// The same for restless clients.
-const RESTLESS_DEADLINE_NS: u64 = 6_000_000_000;
+/// A connection counts as lost when a reply takes this long.
+const SILENCE: Duration = Duration::from_millis(150);
+/// The same for coordinators. It exceeds the network's delays, so that no retry overtakes its original.
+const COORDINATOR_SILENCE: Duration = Duration::from_millis(600);
 /// Clients of transactions are numbered from here on, one for each.
 const OF_TRANSACTIONS: u64 = 1_000;
 /// Longest pause before a client without work checks for some.
 const IDLE_NS_MAX: u64 = 20_000_000;
 
-/// What a client is waiting for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Timer {
-    /// The next operation.
-    Next,
-    /// An answer to this attempt of this operation.
-    Patience {
-        /// The operation.
-        sequence: u64,
-        /// The attempt.
-        attempt: u32,
-    },
-    /// The time to begin this attempt of this operation.
-    Retry {
-        /// The operation.
-        sequence: u64,
-        /// The attempt.
-        attempt: u32,
-    },
-    /// The end of this operation.
-    Deadline {
-        /// The operation.
-        sequence: u64,
-    },
+/// What wakes the clients.
+#[derive(Clone, Debug)]
+pub enum ClientEvent {
+    /// It is time for this client's next operation.
+    Next(u64),
+    /// A reply arrives at this client.
+    Reply(u64, Frame),
+    /// A timer of their executor may be due.
+    Timer,
 }
 
 /// What clients ask for in a seed.
@@ -115,12 +93,19 @@ impl Workload {
 /// All clients, and what they saw.
 pub struct Clients {
     workload: Workload,
-    clients: Vec<Client>,
+    env: Rc<Environment>,
+    /// By id: the clients of the workload, then the transaction coordinators.
+    clients: Vec<Rc<SimTransport>>,
+    running: BTreeMap<u64, Running>,
+    /// Operations that have ended and are not in the history yet, by client.
+    ended: Rc<RefCell<Vec<(u64, Outcome)>>>,
+    /// The times for which a [`ClientEvent::Timer`] is queued.
+    timers_ns: BTreeSet<u64>,
+    /// How often all caches have been dropped.
+    cache_drops: u64,
     history: History,
     /// Operations that must succeed before anybody rests; a failed one is repeated.
     errands: VecDeque<Errand>,
-    /// Errands begun and not done.
-    errands_open: usize,
     resting: bool,
     begun: u64,
     /// What was last seen under each key, to expect it in conditions.
@@ -138,42 +123,44 @@ struct Errand {
     by: Option<u64>,
 }
 
-struct Client {
-    sequence: u64,
-    budget: RetryBudget,
-    known: Known,
-    running: Option<Running>,
-}
-
 struct Running {
     id: u64,
     errand: Option<Errand>,
     key: usize,
-    way: Way,
     request: Request,
-    call: caller::Call,
-    attempt: u32,
-    /// Attempts that may have done something.
-    unanswered: BTreeSet<u32>,
 }
 
-/// The place of a client among all.
-fn index(client: u64) -> usize {
-    usize::try_from(client).expect("there are few clients")
+impl Drop for Clients {
+    /// Breaks a cycle: tasks hold the environment, which holds their executor.
+    fn drop(&mut self) {
+        self.env.runtime.stop();
+    }
 }
 
 impl Clients {
     /// Clients that have not begun yet.
-    pub fn new(workload: Workload, shape: &Shape) -> Clients {
-        let budget = || RetryBudget::new(BudgetPolicy::default(), 0);
-        let client = |_| Client { sequence: 0, budget: budget(), known: Known::default(), running: None };
+    pub fn new<C: Core>(workload: Workload, world: &mut World<C>) -> Clients {
+        let runtime = TestRuntime::new(world.random.bits());
+        runtime.set_mistakes(world.mistakes);
+        let (shape, seen, watch) = (Rc::clone(&world.shape), world.seen.clone(), world.watch.clone());
+        let env = Rc::new(Environment { runtime, shape, seen, watch, outgoing: RefCell::default() });
+        let faults = Faults {
+            silence: SILENCE,
+            reset_once_in: workload.impatient_once_in,
+            misroute_once_in: if workload.restless { 2 } else { 4 },
+            replay_once_in: 0,
+        };
         Clients {
-            clients: (0..workload.clients).map(client).collect(),
-            last_seen: vec![Image::Absent; shape.key_count()],
+            clients: (0..workload.clients).map(|id| SimTransport::new(id, &env, faults)).collect(),
+            env,
+            running: BTreeMap::new(),
+            ended: Rc::default(),
+            timers_ns: BTreeSet::new(),
+            cache_drops: 0,
+            last_seen: vec![Image::Absent; world.shape.key_count()],
             workload,
             history: History::new(),
             errands: VecDeque::new(),
-            errands_open: 0,
             resting: false,
             begun: 0,
             deals: BTreeMap::new(),
@@ -181,10 +168,18 @@ impl Clients {
     }
 
     /// Begins to ask.
-    pub fn begin_all<C: Core>(&self, world: &mut World<C>) {
+    pub fn begin_all<C: Core>(&mut self, world: &mut World<C>) {
         for client in 0..self.workload.clients {
             let delay_ns = world.random.below(IDLE_NS_MAX);
-            world.after(delay_ns, Occurrence::Client { client, timer: Timer::Next });
+            world.after(delay_ns, Occurrence::Client(ClientEvent::Next(client)));
+        }
+        let Some(items) = &world.shape.items else { return };
+        let replay_once_in = world.watch.deals().habits().copied_once_in;
+        let faults = Faults { silence: COORDINATOR_SILENCE, replay_once_in, ..Faults::default() };
+        for _ in world.shape.places() {
+            let coordinator = SimTransport::new(self.clients.len() as u64, &self.env, faults);
+            self.env.runtime.spawn(transactions::run(Rc::clone(&coordinator), Rc::clone(items)));
+            self.clients.push(coordinator);
         }
     }
 
@@ -194,7 +189,7 @@ impl Clients {
     }
 
     /// Takes a transaction into the history. It counts each of its keys up, and nobody is told to what.
-    pub fn note<C: Core>(&mut self, world: &World<C>, note: &Note) {
+    fn note<C: Core>(&mut self, world: &World<C>, note: &Note) {
         let now_ns = world.now_ns();
         match note {
             Note::Begun(deal) => {
@@ -237,14 +232,9 @@ impl Clients {
         self.errands.push_back(Errand { key, request, by: None });
     }
 
-    /// How many errands are not done.
-    fn errands_left(&self) -> usize {
-        self.errands.len() + self.errands_open
-    }
-
     /// Whether no operation is under way.
     pub fn are_idle(&self) -> bool {
-        self.errands_left() == 0 && self.clients.iter().all(|client| client.running.is_none())
+        self.errands.is_empty() && self.running.is_empty()
     }
 
     /// A number that nobody has written.
@@ -252,73 +242,73 @@ impl Clients {
         i64::try_from(self.begun + 1).expect("runs are short") * 1_000
     }
 
-    /// A client's time has come.
-    pub fn handle_timer<C: Core>(&mut self, world: &mut World<C>, client: u64, timer: Timer) {
-        let state = &mut self.clients[index(client)];
-        let current = state.sequence;
-        let Some(running) = &mut state.running else {
-            if timer == Timer::Next {
-                self.begin(world, client);
+    /// Runs the clients until all of them wait, sends their requests, and records what has ended.
+    pub fn handle<C: Core>(&mut self, world: &mut World<C>, event: ClientEvent) {
+        let now_ns = world.now_ns();
+        self.follow_faults(world);
+        self.env.runtime.advance_to(now_ns);
+        match event {
+            ClientEvent::Next(client) => self.begin(world, client),
+            ClientEvent::Reply(client, reply) => {
+                if let Some(client) = self.clients.get(client as usize) {
+                    client.receive(reply);
+                }
             }
-            return;
-        };
-        match timer {
-            Timer::Deadline { sequence } if sequence == current => {
-                let sent = !running.unanswered.is_empty();
-                self.fail_attempt(world, client, caller::Outcome::Timeout { sent });
-            }
-            Timer::Retry { sequence, attempt } if sequence == current && attempt == running.attempt => {
-                self.proceed(world, client);
-            }
-            Timer::Patience { sequence, attempt } if sequence == current && attempt == running.attempt => {
-                running.way.ask_another();
-                running.attempt += 1;
-                self.proceed(world, client);
-            }
-            Timer::Next | Timer::Deadline { .. } | Timer::Retry { .. } | Timer::Patience { .. } => {}
+            ClientEvent::Timer => self.timers_ns.retain(|at_ns| *at_ns > now_ns),
+        }
+        self.env.runtime.run_ready();
+        for (client, to, request) in self.env.outgoing.take() {
+            world.call(client, to, request);
+        }
+        for (client, outcome) in self.ended.take() {
+            self.end(world, client, outcome);
+        }
+        for note in world.watch.deals().notes() {
+            self.note(world, &note);
+        }
+        if let Some(at_ns) = self.env.runtime.next_timer_ns()
+            && self.timers_ns.first().is_none_or(|first_ns| at_ns < *first_ns)
+        {
+            self.timers_ns.insert(at_ns);
+            world.after(at_ns - now_ns, Occurrence::Client(ClientEvent::Timer));
         }
     }
 
-    /// A client is answered.
-    pub fn handle_answer<C: Core>(
-        &mut self,
-        world: &mut World<C>,
-        token: CallToken,
-        attempt: u32,
-        answer: Answer,
-    ) {
-        let client = &mut self.clients[index(token.client)];
-        let told = match &answer {
-            Answer::Elsewhere(told) => client.known.take_owner(told),
-            _ => None,
-        };
-        let Some(running) = client.running.as_mut().filter(|_| client.sequence == token.sequence) else {
-            return;
-        };
-        running.unanswered.remove(&attempt);
-        let outcome = match answer {
-            // Failed conditions are not remembered: another attempt may still pass the condition.
-            Answer::Settled(Outcome::ConditionFailed { .. }) if !running.unanswered.is_empty() => return,
-            Answer::Settled(outcome) => return self.end(world, token.client, outcome),
-            _ if attempt != running.attempt => return,
-            Answer::Refused(code) => {
-                if code == RefusalCode::WrongPartition {
-                    running.way.refuse();
-                }
-                caller::Outcome::Refusal(code)
-            }
-            Answer::Leaderless => {
-                running.way.ask_another();
-                caller::Outcome::Redirect { known: false }
-            }
-            Answer::Elsewhere(_) => {
-                if running.way.mend(told) {
-                    world.seen.note("route mended by a node");
-                }
-                caller::Outcome::Redirect { known: true }
-            }
-        };
-        self.fail_attempt(world, token.client, outcome);
+    /// Applies cache drops, and gives each coordinator the wall clock of one node.
+    fn follow_faults<C: Core>(&mut self, world: &World<C>) {
+        if std::mem::replace(&mut self.cache_drops, world.cache_drops) != world.cache_drops {
+            self.clients.iter().for_each(|client| client.drop_cache());
+        }
+        for (coordinator, place) in
+            self.clients[self.workload.clients as usize..].iter().zip(world.shape.places())
+        {
+            coordinator.wall_ahead_ns.set(world.wall_error_ns(place.node));
+        }
+    }
+
+    /// Has each key read by the client with the oldest route that still leads to the partition or one of its children.
+    pub fn try_old_routes<C: Core>(&mut self, world: &World<C>) {
+        self.follow_faults(world);
+        let mut copies = settled::copies(world);
+        // A replica that missed a split knows nothing of the children, and is dropped after a while.
+        copies.retain(|(_, copy)| world.routes.partitions().contains(&copy.partition));
+        for key in 0..world.shape.key_count() {
+            let encoded = world.shape.encoded(key);
+            let leads_on = |route: &Route| {
+                let partition = partition_number(route.partition);
+                copies.iter().any(|(place, copy)| {
+                    (copy.partition == partition || copy.part.parent == Some(partition))
+                        && copy.part.owns(&encoded)
+                        && route.replicas.targets().iter().any(|target| there(target.place) == *place)
+                })
+            };
+            let routes = (0..self.workload.clients)
+                .zip(&self.clients)
+                .filter_map(|(id, client)| Some((id, client.cached_route(&encoded)?)));
+            let oldest = routes.filter(|(_, route)| leads_on(route)).min_by_key(|(_, route)| route.word());
+            let request = Request::Get { consistency: Consistency::Strong };
+            self.errands.extend(oldest.map(|(client, _)| Errand { key, request, by: Some(client) }));
+        }
     }
 
     fn begin<C: Core>(&mut self, world: &mut World<C>, client: u64) {
@@ -326,36 +316,22 @@ impl Clients {
         let errand = next.and_then(|next| self.errands.remove(next));
         let asked = errand.map(|errand| (errand.key, errand.request));
         let Some((key, request)) = asked.or_else(|| self.draw(world)) else {
-            world.after(IDLE_NS_MAX, Occurrence::Client { client, timer: Timer::Next });
+            world.after(IDLE_NS_MAX, Occurrence::Client(ClientEvent::Next(client)));
             return;
         };
-        self.errands_open += usize::from(errand.is_some());
         self.begun += 1;
         let now_ns = world.now_ns();
         let id = self.history.invoke(now_ns, client, &world.shape.key(key), request);
-        let effect = if request.writes() { Effect::Write } else { Effect::Read };
-        let deadline_ns = if self.workload.restless { RESTLESS_DEADLINE_NS } else { DEADLINE_NS };
-        let deadline_us = (now_ns + deadline_ns) / 1_000;
-        let state = &mut self.clients[index(client)];
-        state.known.keep_up(world.cache_drops);
-        state.sequence += 1;
-        state.running = Some(Running {
-            id,
-            errand,
-            key,
-            way: Way::default(),
-            request,
-            call: caller::Call::new(RetryPolicy::default(), effect, deadline_us),
-            attempt: 1,
-            unanswered: BTreeSet::new(),
+        world.trace(|| format!("client {client} begins {request} of key {key}"));
+        self.running.insert(client, Running { id, errand, key, request });
+        let operation =
+            Operation::new(&world.shape, key, request, MARKS_OF_OTHERS * (client + 1) + self.begun);
+        let (transport, ended) = (Rc::clone(&self.clients[client as usize]), Rc::clone(&self.ended));
+        let is_restless = self.workload.restless;
+        self.env.runtime.spawn(async move {
+            let outcome = operation.run(&transport, is_restless).await;
+            ended.borrow_mut().push((client, outcome));
         });
-        let timer = Timer::Deadline { sequence: state.sequence };
-        world.after(deadline_ns, Occurrence::Client { client, timer });
-        let is_known = state.known.route(&world.shape.encoded(key), &Way::default()).is_some();
-        if !(is_known && world.errs(HIT_NOT_ASKED)) {
-            self.look_up(world, client);
-        }
-        self.proceed(world, client);
     }
 
     /// The next operation of the workload.
@@ -382,66 +358,8 @@ impl Clients {
         Some((key, request))
     }
 
-    /// Sends the newest attempt by this route, or sometimes to any core, which may know better.
-    fn send<C: Core>(&mut self, world: &mut World<C>, client: u64, route: Arc<Route>) {
-        let state = &mut self.clients[index(client)];
-        let sequence = state.sequence;
-        let running = state.running.as_mut().expect("only a running operation is sent");
-        let attempt = running.attempt;
-        running.unanswered.insert(attempt);
-        let (partition, generation) = (partition_number(route.partition), route.generation.0);
-        let is_astray = world.random.once_in(if self.workload.restless { 2 } else { 4 });
-        let any = is_astray.then(|| {
-            let places: Vec<Place> = world.shape.places().collect();
-            places[usize::try_from(world.random.below(places.len() as u64)).expect("it is below a usize")]
-        });
-        let target = running.way.follow(route, any);
-        let call = Call {
-            token: CallToken { client, sequence },
-            lowest_unanswered: sequence,
-            attempt,
-            partition,
-            generation,
-            key: running.key,
-            request: running.request,
-        };
-        world.call(target, call);
-        let timer = Timer::Patience { sequence, attempt };
-        let impatient = attempt < 4 && world.random.once_in(self.workload.impatient_once_in);
-        let impatience_ns = IMPATIENCE_NS << (attempt / 8).min(7);
-        let patience_ns =
-            if impatient || self.workload.restless { impatience_ns.min(PATIENCE_NS) } else { PATIENCE_NS };
-        world.after(patience_ns, Occurrence::Client { client, timer });
-    }
-
-    /// The newest attempt was refused, could not begin, or its time is up.
-    fn fail_attempt<C: Core>(&mut self, world: &mut World<C>, client: u64, outcome: caller::Outcome) {
-        let Client { sequence, budget, running, .. } = &mut self.clients[index(client)];
-        let Some(running) = running else { return };
-        let (now_us, random) = (world.now_ns() / 1_000, world.random.bits());
-        match running.call.handle_outcome(outcome, budget, self.begun, now_us, random) {
-            Decision::Retry { after_us, .. } => {
-                running.attempt += 1;
-                let timer = Timer::Retry { sequence: *sequence, attempt: running.attempt };
-                world.after(after_us * 1_000, Occurrence::Client { client, timer });
-            }
-            Decision::GiveUp(reason) => self.give_up(world, client, reason),
-        }
-    }
-
-    /// Ends an operation that was never settled.
-    fn give_up<C: Core>(&mut self, world: &mut World<C>, client: u64, reason: GiveUp) {
-        let Some(running) = &self.clients[index(client)].running else { return };
-        let may_be_done = !running.unanswered.is_empty() || reason == GiveUp::OutcomeUnknown;
-        let unknown = running.request.writes() && may_be_done;
-        self.end(world, client, if unknown { Outcome::Unknown } else { Outcome::Failed });
-    }
-
     fn end<C: Core>(&mut self, world: &mut World<C>, client: u64, outcome: Outcome) {
-        let Some(running) = self.clients[index(client)].running.take() else { return };
-        if let Some(wrong) = running.way.miscounted() {
-            world.watch.report(wrong);
-        }
+        let running = self.running.remove(&client).expect("an operation ends once");
         world.trace(|| format!("client {client} ends {}: {outcome}", running.request));
         let recorded = self.history.respond(world.now_ns(), running.id, outcome);
         recorded.expect("an operation ends once, as its answer was made for it");
@@ -454,15 +372,10 @@ impl Clients {
         if let Some(image) = shown(running.request, outcome) {
             self.last_seen[running.key] = image;
         }
-        if let Some(errand) = running.errand {
-            self.errands_open -= 1;
-            if !matches!(outcome, Outcome::Ok { .. }) {
-                self.errands.push_back(errand);
-            }
-        }
+        self.errands.extend(running.errand.filter(|_| !matches!(outcome, Outcome::Ok { .. })));
         let most_ns = if self.resting { IDLE_NS_MAX } else { self.workload.think_ns_max };
         let think_ns = world.random.below(most_ns);
-        world.after(think_ns, Occurrence::Client { client, timer: Timer::Next });
+        world.after(think_ns, Occurrence::Client(ClientEvent::Next(client)));
     }
 }
 

@@ -12,12 +12,11 @@ use crate::swarm::News;
 use crate::tables::{Feed, Rows};
 use crate::watch::{Ballot, Watch};
 use evenkeel_control::metadata::LedGroups;
-use evenkeel_history::{Outcome, Request};
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::catalogue::Duties;
 use evenkeel_model::{NodeLife, key};
+use evenkeel_wire::Frame;
 use evenkeel_wire::message::NodeChange;
-use evenkeel_wire::{Frame, RefusalCode};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -125,56 +124,6 @@ impl Shape {
         encoded.push(u8::try_from(key).expect("few keys"));
         encoded
     }
-}
-
-/// Names a client's operation; the same through all its attempts, so that it is applied once.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct CallToken {
-    /// The session.
-    pub client: u64,
-    /// Its operations are counted from 1.
-    pub sequence: u64,
-}
-
-/// An attempt of a client's operation, as it arrives at a core.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Call {
-    /// The operation.
-    pub token: CallToken,
-    /// The session's oldest operation whose outcome the client still wants to know.
-    pub lowest_unanswered: u64,
-    /// Which attempt of it.
-    pub attempt: u32,
-    /// The partition of the key, as far as the client knows.
-    pub partition: usize,
-    /// The partition's generation.
-    pub generation: u32,
-    /// The key, by its number.
-    pub key: usize,
-    /// What is asked.
-    pub request: Request,
-}
-
-/// A core's answer to a call.
-#[derive(Clone, Debug)]
-pub enum Answer {
-    /// It is settled: done, or its condition failed.
-    Settled(Outcome),
-    /// This attempt did nothing.
-    Refused(RefusalCode),
-    /// It did nothing, and the core does not know who leads the partition now.
-    Leaderless,
-    /// It did nothing. This frame, with a `LookedUp`, says where the partition of the key is.
-    Elsewhere(Frame),
-}
-
-/// A client's look-up, as it arrives at a core.
-#[derive(Clone, Debug)]
-pub struct Question {
-    /// The operation that it is for.
-    pub token: CallToken,
-    /// A frame with `LookUps`.
-    pub asked: Frame,
 }
 
 /// An order to all cores. Those that cannot carry it out ignore it.
@@ -390,10 +339,7 @@ pub trait Core: Sized + 'static {
 
     /// A call of a client arrives; it is answered through the outbox, at some time or never. Clients may also ask
     /// cores that do not hold the partition.
-    fn serve(&self, call: Call);
-
-    /// A client looks up where a key is; it is answered through the outbox.
-    fn look_up(&self, question: Question);
+    fn serve(&self, client: u64, request: Frame);
 
     /// Somebody orders something.
     fn obey(&self, order: Order);
@@ -479,19 +425,10 @@ pub enum Outgoing<M> {
     },
     /// To a client.
     Answer {
-        /// The operation.
-        token: CallToken,
-        /// The attempt.
-        attempt: u32,
-        /// What.
-        answer: Answer,
-    },
-    /// To a client that looks something up.
-    Found {
-        /// The operation.
-        token: CallToken,
-        /// A frame with a `LookedUp`; nothing if the core serves no metadata now.
-        found: Option<Frame>,
+        /// Which.
+        client: u64,
+        /// The reply, with the id of its request.
+        reply: Frame,
     },
 }
 
@@ -525,15 +462,9 @@ impl<M> Outbox<M> {
         self.outgoing.borrow_mut().push(Outgoing::Message { to, message });
     }
 
-    /// Answers a call.
-    pub fn answer(&self, call: &Call, answer: Answer) {
-        let (token, attempt) = (call.token, call.attempt);
-        self.outgoing.borrow_mut().push(Outgoing::Answer { token, attempt, answer });
-    }
-
-    /// Answers a look-up.
-    pub fn found(&self, token: CallToken, found: Option<Frame>) {
-        self.outgoing.borrow_mut().push(Outgoing::Found { token, found });
+    /// Replies to a client.
+    pub fn answer(&self, client: u64, reply: Frame) {
+        self.outgoing.borrow_mut().push(Outgoing::Answer { client, reply });
     }
 
     /// Notes that something worth counting happened; see [`crate::seen`].

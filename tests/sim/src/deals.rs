@@ -1,7 +1,7 @@
 //! Transactions of clients, and what these have heard of them.
 //!
-//! Any core coordinates a transaction, as any router does. If a client hears nothing, because that core is gone or has
-//! stopped half way, it asks another one, by the same name. So a transaction may be under way several times.
+//! If a client gets no result, it may retry through another coordinator with the same token. So a transaction may be in
+//! progress several times.
 //!
 //! Each transaction counts the items of some keys up by one, and may ask that another item is as somebody has left it. Its
 //! number is its mark in these items ([`crate::items`]).
@@ -32,8 +32,8 @@ pub struct Deal {
 }
 
 impl Deal {
-    /// Whether its client asks another core if it hears nothing. Others wait, however long it takes.
-    fn is_asked_again(&self) -> bool {
+    /// Whether its client retries with the same token if it hears nothing. Others wait, however long it takes.
+    pub fn is_asked_again(&self) -> bool {
         !self.number.is_multiple_of(2)
     }
 }

@@ -2,7 +2,7 @@
 //! one thread, from one seed. The same seed runs the same way again.
 //!
 //! - [`cluster`] is the seam: anything that implements [`cluster::Core`] can be simulated. That is a core of
-//!   a node, which takes messages and calls as typed values and runs on a disk and a runtime in memory.
+//!   a node, which takes messages and clients' frames and runs on a disk and a runtime in memory.
 //! - [`world`] holds true time and the queue of events. [`machine`], [`network`], [`clock`] and [`faults`]
 //!   are what can go wrong in it; each kind of fault is in some seeds only ([`swarm`]).
 //! - [`replicas`] are real cores, with the control plane beside those that hold the catalogue. The [`operator`] asks it
@@ -12,7 +12,7 @@
 //! - In some seeds tables do more than keep items ([`mod@items`]): they have indexes, a stream and expiry, and clients make
 //!   transactions (`deals`). [`tables`] compares all of that in the end.
 //! - In others all cores keep an archive ([`archives`]), from which everything must come out again that they held.
-//! - [`client`] asks, waits, retries and records what it saw; [`mod@run`] runs a whole seed: first faults
+//! - [`client`] runs the real client code and records what it saw; [`mod@run`] runs a whole seed: first faults
 //!   while clients work, then healing and a time limit for everything to work again, then the checkers of
 //!   `evenkeel-history`. [`sweep`] runs many, [`mod@minimise`] makes a failing one small, and [`mutation`]
 //!   holds the mistakes that must be found. In a [`scene`] nothing is left to chance.
@@ -54,7 +54,7 @@ pub mod watch;
 mod wishes;
 pub mod world;
 
-pub use cluster::{Answer, Call, Core, Order, Outbox, Place, Seat, Shape, Start};
+pub use cluster::{Core, Order, Outbox, Place, Seat, Shape, Start};
 pub use run::{Plan, Report, run};
 pub use violation::{Failure, Violation};
 

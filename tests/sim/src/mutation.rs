@@ -1,11 +1,11 @@
 //! The mistakes that the simulator must find when they are switched on, one at a time.
 
 use crate::Plan;
-use crate::client::{HIT_NOT_ASKED, OLDER_ANSWER_TAKEN};
+use crate::client::OLDER_ANSWER_TAKEN;
 use crate::focus::Focus;
-use crate::replicas::FINISHED_BEFORE_DECIDED;
 use crate::world::IDENTITY_REUSED;
 use evenkeel_archive::mistakes as archive;
+use evenkeel_caller::mistakes as caller;
 use evenkeel_changes::mistakes as changes;
 use evenkeel_control::mistakes as control;
 use evenkeel_host::Mistake;
@@ -55,7 +55,7 @@ const fn archived(mistake: Mistake, seed: u64) -> Row {
 
 /// All of them, but for those that need a [scene](crate::scene) of their own, or are found in tests of the crate that could
 /// make them: they take several rare events within a millisecond.
-pub static TABLE: [Row; 58] = [
+pub static TABLE: [Row; 60] = [
     row(1, partition::SENT_BEFORE_DURABLE, 3),
     row(8, partition::SWAP_BEFORE_LEARNED, 0),
     row(9, IDENTITY_REUSED, 3),
@@ -91,7 +91,9 @@ pub static TABLE: [Row; 58] = [
     row(0, control::TOLD_ONCE, 263),
     row(0, control::HASH_NOT_COMPARED, 0),
     row(0, OLDER_ANSWER_TAKEN, 0),
-    row(0, HIT_NOT_ASKED, 0),
+    row(0, caller::HIT_NOT_ASKED, 0),
+    row(17, caller::RESENT_AS_NEW, 0),
+    row(17, caller::LOST_WRITE_REPORTED_FAILED, 0),
     duty(partition::CHANGE_LEFT_OUT, Focus::Mixed, 0),
     duty(partition::CHANGE_DOUBLED, Focus::Mixed, 0),
     duty(partition::DUTIES_AS_APPLIED, Focus::Mixed, 2),
@@ -110,7 +112,7 @@ pub static TABLE: [Row; 58] = [
     duty(changes::CANCELLED_WITHOUT_LEDGER, Focus::Mixed, 0),
     duty(changes::LEDGER_ROW_DROPPED, Focus::Mixed, 0),
     duty(changes::CANCELLED_ROW_DELETED, Focus::Transactions, 35),
-    duty(FINISHED_BEFORE_DECIDED, Focus::Mixed, 0),
+    duty(caller::FINISHED_BEFORE_DECIDED, Focus::Mixed, 0),
     archived(archive::ENTRY_LEFT_OUT, 0),
     archived(archive::PARENT_FORGOTTEN, 1),
     archived(partition::MADE_EMPTY, 0),

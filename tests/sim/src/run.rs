@@ -18,18 +18,15 @@ use crate::census::Census;
 use crate::client::{Clients, Workload};
 use crate::cluster::{Core, OUTCOMES_BYTES_MAX, Place, REPLICAS, ReplicaState, Shape};
 use crate::deals::Mood;
-use crate::faults;
 use crate::focus::Focus;
 use crate::harm::{Harm, HarmKind};
-use crate::healing;
 use crate::machine::Crash;
-use crate::maps;
 use crate::operator::{OPERATOR_EVERY_NS, Operator};
 use crate::seen::Counts;
-use crate::settled;
 use crate::swarm::Swarm;
 use crate::violation::{Failure, Violation};
 use crate::world::{Occurrence, World};
+use crate::{faults, healing, maps, settled};
 use archive::Archived;
 use duties::Filling;
 use evenkeel_history::final_state::LostWrite;
@@ -177,10 +174,10 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
     let archive = archive::begin::<C>(plan, &mut shape, &mut swarm);
     workload.clients = workload.clients.min(plan.clients_max.unwrap_or(u64::MAX));
     let splits_max = plan.splits_max.unwrap_or(shape.partitions);
-    let world = World::new(shape, archive, swarm, random, plan.mistakes, plan.tracing);
+    let mut world = World::new(shape, archive, swarm, random, plan.mistakes, plan.tracing);
     world.trace(|| format!("seed {}: {:?}, {:?}, {workload:?}", plan.seed, world.shape, world.swarm));
     world.watch.deals().change_focus(focus);
-    let clients = Clients::new(workload, &world.shape);
+    let clients = Clients::new(workload, &mut world);
     let plan = plan.clone();
     let simulation: Simulation<C> = Simulation {
         plan,
@@ -374,20 +371,9 @@ impl<C: Core> Simulation<C> {
     fn step(&mut self) -> Result<bool, Violation> {
         self.steps += 1;
         let occurrence = self.world.step().expect("the operator looks again and again");
-        for note in self.world.watch.deals().notes() {
-            self.clients.note(&self.world, &note);
-        }
         let is_fault = matches!(occurrence, Occurrence::Fault);
         match occurrence {
-            Occurrence::Answer { token, attempt, answer } => {
-                self.clients.handle_answer(&mut self.world, token, attempt, answer);
-            }
-            Occurrence::Found { token, found } => {
-                self.clients.handle_found(&mut self.world, token, found.as_ref());
-            }
-            Occurrence::Client { client, timer } => {
-                self.clients.handle_timer(&mut self.world, client, timer);
-            }
+            Occurrence::Client(event) => self.clients.handle(&mut self.world, event),
             Occurrence::Operator => {
                 self.operator.look(&mut self.world);
                 healing::look(&mut self.world, self.operator.catalogue());

@@ -3,10 +3,11 @@
 pub mod orphans;
 
 use crate::archives::{Archive, wanted};
-use crate::cluster::{
-    Answer, CLIENTS_TABLE, Call, CallToken, Core, Order, Place, REPLICAS, RESTORED_TABLE, ReplicaState, Shape,
-};
+use crate::client::operation::Operation;
+use crate::client::{ClientEvent, image};
+use crate::cluster::{CLIENTS_TABLE, Core, Order, Place, REPLICAS, RESTORED_TABLE, ReplicaState, Shape};
 use crate::machine::Crash;
+use crate::names::partition_id;
 use crate::network::End;
 use crate::operator::{OPERATOR_EVERY_NS, Operator};
 use crate::replicas::Replicas;
@@ -14,12 +15,14 @@ use crate::routes::Part;
 use crate::swarm::Swarm;
 use crate::world::{Occurrence, World};
 use evenkeel_archive::{Until, Wanted};
-use evenkeel_history::{Consistency, Image, Outcome, Request};
+use evenkeel_history::{Consistency, Image, Request};
 use evenkeel_host::memory::{Random, StoreFaults};
 use evenkeel_host::{Mistake, Runtime};
-use evenkeel_model::Slot;
 use evenkeel_model::aside::is_item;
+use evenkeel_model::{Generation, Slot};
 use evenkeel_storage::{KeyAndImage, item_hash};
+use evenkeel_wire::message::{Attempt, Found, Get, Put, Terms, WriteToken};
+use evenkeel_wire::{Frame, Kind, decode, encode, frame};
 use std::time::Duration;
 
 /// Keys of each of the first partitions. Keys are numbered through all of them.
@@ -42,7 +45,7 @@ pub struct Scene {
     operator: Operator,
     archive: Archive,
     sequence: u64,
-    answer: Option<(CallToken, Answer)>,
+    answer: Option<Frame>,
 }
 
 impl Scene {
@@ -91,7 +94,7 @@ impl Scene {
                     self.operator.look(&mut self.world);
                     self.world.after(OPERATOR_EVERY_NS, Occurrence::Operator);
                 }
-                Occurrence::Answer { token, answer, .. } => self.answer = Some((token, answer)),
+                Occurrence::Client(ClientEvent::Reply(0, reply)) => self.answer = Some(reply),
                 _ => {}
             }
         }
@@ -173,25 +176,37 @@ impl Scene {
         self.send(to, 1, key, request);
     }
 
-    fn send(&mut self, to: Place, attempt: u32, key: usize, request: Request) -> CallToken {
-        let (partition, part) = self.partition(key);
-        let token = CallToken { client: 0, sequence: self.sequence };
-        let (generation, lowest_unanswered) = (part.generation, self.sequence);
-        let call = Call { token, lowest_unanswered, attempt, partition, generation, key, request };
-        self.world.call(to, call);
-        token
+    fn send(&mut self, to: Place, attempt: u32, key: usize, request: Request) {
+        let ((partition, part), sequence) = (self.partition(key), self.sequence);
+        let (partition, generation) = (partition_id(partition), Generation(part.generation));
+        let token = WriteToken { session: 1, sequence, lowest: sequence };
+        let attempt = if attempt == 1 { Attempt::First(token) } else { Attempt::Again(token) };
+        let Operation { key, item, .. } = &Operation::new(&self.world.shape, key, request, 0);
+        let (terms, timeout_us) = (Terms { attempt, ..Terms::default() }, ANSWERED_WITHIN.as_micros() as u64);
+        let request = match request {
+            Request::Get { .. } => {
+                encode(&Get { partition, generation, consistent: true, key }, sequence, timeout_us)
+            }
+            Request::Put { .. } => {
+                encode(&Put { partition, generation, terms, key, item }, sequence, timeout_us)
+            }
+            _ => panic!("scenes only get and put"),
+        };
+        self.world.call(0, to, frame::open(request).expect("it was just encoded"));
     }
 
     /// Asks whoever leads, until there is an answer.
-    fn ask(&mut self, key: usize, request: Request) -> Outcome {
+    fn ask(&mut self, key: usize, request: Request, expected: Kind) -> Frame {
         self.sequence += 1;
         for attempt in 1..=ATTEMPTS_MAX {
-            let token = self.leader(key).map(|leader| self.send(leader, attempt, key, request));
+            if let Some(leader) = self.leader(key) {
+                self.send(leader, attempt, key, request);
+            }
             self.pass(ANSWERED_WITHIN);
-            if let Some((answered, Answer::Settled(outcome))) = self.answer.take()
-                && Some(answered) == token
+            if let Some(reply) = self.answer.take()
+                && (reply.header.request_id, reply.header.kind) == (self.sequence, expected as u16)
             {
-                return outcome;
+                return reply;
             }
         }
         panic!("{request} of key {key} is not answered");
@@ -199,8 +214,7 @@ impl Scene {
 
     /// Writes a value.
     pub fn write(&mut self, key: usize, value: i64) {
-        let outcome = self.ask(key, Request::Put { value });
-        assert!(matches!(outcome, Outcome::Ok { .. }), "{outcome:?}");
+        self.ask(key, Request::Put { value }, Kind::Written);
     }
 
     /// Writes a value under each key: its number, and this besides.
@@ -215,8 +229,9 @@ impl Scene {
     /// # Panics
     /// If there is none.
     pub fn read(&mut self, key: usize) -> i64 {
-        match self.ask(key, Request::Get { consistency: Consistency::Strong }) {
-            Outcome::Ok { returned: Some(Image::Value(value)) } => value,
+        let reply = self.ask(key, Request::Get { consistency: Consistency::Strong }, Kind::Found);
+        match image(decode::<Found>(&reply).expect("replies are valid").item.as_deref()) {
+            Image::Value(value) => value,
             other => panic!("key {key}: {other:?}"),
         }
     }

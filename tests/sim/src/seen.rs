@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 /// Events that a range of seeds must have seen, or it counts as failed: the rare paths that it is
 /// meant to test.
-pub const REQUIRED: [&str; 49] = [
+pub const REQUIRED: [&str; 50] = [
     "cut tail",
     "segment wrap",
     "swap",
@@ -39,6 +39,7 @@ pub const REQUIRED: [&str; 49] = [
     "halves compared with the whole",
     "table deleted while it was split",
     "look-up missed",
+    "hedged read won",
     "caches dropped",
     "every metadata server down",
     "route mended by a node",

@@ -7,9 +7,9 @@ mod damage;
 mod machines;
 
 use crate::archives::Archive;
-use crate::client::Timer;
+use crate::client::ClientEvent;
 use crate::clock::Clock;
-use crate::cluster::{Answer, Call, CallToken, Core, Order, Outgoing, Place, Question, Shape};
+use crate::cluster::{Call, Core, Order, Outgoing, Place, Shape};
 use crate::harm::{Harm, RottenPage};
 use crate::machine::{Crash, Slot};
 use crate::network::{End, Fate, Network};
@@ -19,7 +19,7 @@ use crate::swarm::{News, Swarm};
 use crate::watch::Watch;
 use evenkeel_host::Mistake;
 use evenkeel_host::memory::{MemoryDisk, Random};
-use evenkeel_wire::Frame;
+use evenkeel_wire::{Frame, Kind};
 use machines::Machine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -38,11 +38,8 @@ enum Event<M> {
     },
     Call {
         to: Place,
-        call: Call,
-    },
-    LookUp {
-        to: Place,
-        question: Question,
+        client: u64,
+        request: Frame,
     },
     /// An operation of a core's disk is done.
     Done {
@@ -88,29 +85,8 @@ enum Event<M> {
 /// An event that a step leaves to the caller.
 #[derive(Clone, Debug)]
 pub enum Occurrence {
-    /// A client is answered.
-    Answer {
-        /// The operation.
-        token: CallToken,
-        /// The attempt.
-        attempt: u32,
-        /// What.
-        answer: Answer,
-    },
-    /// A client's look-up is answered.
-    Found {
-        /// The operation.
-        token: CallToken,
-        /// A frame with a `LookedUp`; nothing if the core cannot be reached, or serves no metadata now.
-        found: Option<Frame>,
-    },
-    /// A client's time has come.
-    Client {
-        /// Whose.
-        client: u64,
-        /// For what.
-        timer: Timer,
-    },
+    /// The clients have something to do.
+    Client(ClientEvent),
     /// It is time for a fault.
     Fault,
     /// The operator looks at the cluster.
@@ -158,7 +134,7 @@ pub struct World<C: Core> {
     queued: u64,
     now_ns: u64,
     digest: u64,
-    mistakes: &'static [Mistake],
+    pub(crate) mistakes: &'static [Mistake],
     tracing: bool,
 }
 
@@ -237,24 +213,17 @@ impl<C: Core> World<C> {
         self.queue(delay_ns, Event::Outer(occurrence));
     }
 
-    /// Sends an attempt of a client to a core.
-    pub fn call(&mut self, to: Place, call: Call) {
-        self.trace(|| {
-            let Call { token, attempt, partition, key, request, .. } = &call;
-            let client = token.client;
-            format!(
-                "client {client} asks {to}: {request} of key {key}, partition {partition}, attempt {attempt}"
-            )
-        });
+    /// Sends a client's request to a core.
+    pub fn call(&mut self, client: u64, to: Place, request: Frame) {
+        self.trace(|| format!("client {client} → {to}: {}", describe(&request)));
         let fate = self.network.send(End::Clients, End::Node(to.node), &self.swarm, &mut self.random);
-        self.post(fate, Event::Call { to, call });
+        self.post(fate, Event::Call { to, client, request });
     }
 
-    /// Sends a client's look-up to a metadata server.
-    pub fn look_up(&mut self, to: Place, question: Question) {
-        self.trace(|| format!("client {} looks up at {to}", question.token.client));
-        let fate = self.network.send(End::Clients, End::Node(to.node), &self.swarm, &mut self.random);
-        self.post(fate, Event::LookUp { to, question });
+    /// How far a node's wall clock is ahead of true time.
+    pub(crate) fn wall_error_ns(&self, node: usize) -> i64 {
+        let Machine { clock, wall_ahead_ns, .. } = &self.machines[node];
+        clock.local_ns(self.now_ns).cast_signed() + wall_ahead_ns - self.now_ns.cast_signed()
     }
 
     /// Lets the next event happen.
@@ -269,17 +238,9 @@ impl<C: Core> World<C> {
                     core.receive(from, message);
                 });
             }
-            Event::Call { to, call } => {
-                self.wake(to, Event::Call { to, call: call.clone() }, |core| core.serve(call));
-            }
-            Event::LookUp { to, question } if self.core(to).is_none() => {
-                // There is no connection any more, and the client notices.
-                self.carry(to, Outgoing::Found { token: question.token, found: None });
-            }
-            Event::LookUp { to, question } => {
-                self.wake(to, Event::LookUp { to, question: question.clone() }, |core| {
-                    core.look_up(question)
-                });
+            Event::Call { to, client, request } => {
+                let again = Event::Call { to, client, request: request.clone() };
+                self.wake(to, again, |core| core.serve(client, request));
             }
             Event::Held { to, life, event } => {
                 if self.slot_mut(to).life == life {
@@ -436,16 +397,13 @@ impl<C: Core> World<C> {
                 let fate = self.network.send(node, End::Node(to.node), &self.swarm, &mut self.random);
                 self.post(fate, Event::Message { from, to, message });
             }
-            Outgoing::Answer { token, .. } if token.client % 2 == 1 && self.now_ns < self.muted_until => {
+            Outgoing::Answer { client, .. } if client % 2 == 1 && self.now_ns < self.muted_until => {
                 self.seen.note("answer lost");
             }
-            Outgoing::Answer { token, attempt, answer } => {
+            Outgoing::Answer { client, reply } => {
+                self.trace(|| format!("{from} → client {client}: {}", describe(&reply)));
                 let fate = self.network.send(node, End::Clients, &self.swarm, &mut self.random);
-                self.post(fate, Event::Outer(Occurrence::Answer { token, attempt, answer }));
-            }
-            Outgoing::Found { token, found } => {
-                let fate = self.network.send(node, End::Clients, &self.swarm, &mut self.random);
-                self.post(fate, Event::Outer(Occurrence::Found { token, found }));
+                self.post(fate, Event::Outer(Occurrence::Client(ClientEvent::Reply(client, reply))));
             }
         }
     }
@@ -491,4 +449,11 @@ impl<C: Core> World<C> {
     fn slots_of(&self, node: usize) -> std::ops::Range<usize> {
         node * self.shape.cores..(node + 1) * self.shape.cores
     }
+}
+
+/// A client's request or its reply, for the trace.
+fn describe(frame: &Frame) -> String {
+    let reason = evenkeel_caller::refusal(frame).unwrap_or_default().1;
+    let kind = Kind::from_number(frame.header.kind).expect("all cores run this version");
+    format!("{kind:?} {:04x} {reason}", frame.header.request_id as u16)
 }

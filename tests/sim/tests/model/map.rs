@@ -42,9 +42,6 @@ pub fn map(shape: &Shape) -> Map {
         put(&node_key(id), &node.to_attributes());
     }
     for partition in 0..shape.partitions {
-        let seat =
-            |(member, at)| Seat { member: MemberId(member), kind: MemberKind::Storage, place: place(at, 0) };
-        let seats = (1..).zip(members(shape, partition)).map(seat).collect();
         let part = part(shape, partition);
         let row = PartitionRow {
             table: TableId(TABLE),
@@ -52,7 +49,7 @@ pub fn map(shape: &Shape) -> Map {
             lower: part.lower,
             upper: part.upper,
             id: partition_id(partition),
-            ..PartitionRow::catalogue(seats)
+            ..PartitionRow::catalogue(seats(shape, partition))
         };
         put(&partition_key(row.id), &row.to_attributes());
     }
@@ -61,4 +58,11 @@ pub fn map(shape: &Shape) -> Map {
     let table = TableRow::new(TableId(TABLE), table_name(CLIENTS_TABLE), schema);
     put(&table_key(&table.name), &table.to_attributes());
     map
+}
+
+/// The replicas of a partition; member 1 leads.
+pub fn seats(shape: &Shape, partition: usize) -> Vec<Seat> {
+    let seat =
+        |(member, at)| Seat { member: MemberId(member), kind: MemberKind::Storage, place: place(at, 0) };
+    (1..).zip(members(shape, partition)).map(seat).collect()
 }

@@ -3,6 +3,7 @@
 //! eventual reads; the home sends them its whole state, which is small. There is one table, and it was always there.
 
 mod map;
+mod protocol;
 
 use evenkeel_history::{Consistency, Image, Outcome, Request};
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
@@ -10,14 +11,13 @@ use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Mistake, Runtime};
 use evenkeel_metadata::Map;
 use evenkeel_model::catalogue::Duties;
 use evenkeel_model::{NodeLife, key};
-use evenkeel_sim::cluster::{
-    CLIENTS_TABLE, CallToken, Catalogue, Planned, Question, REPLICAS, ReplicaState, Resident, Table,
-};
+use evenkeel_sim::cluster::{CLIENTS_TABLE, Catalogue, Planned, REPLICAS, ReplicaState, Resident, Table};
 use evenkeel_sim::maps::Mapped;
 use evenkeel_sim::routes::Part;
-use evenkeel_sim::{Answer, Call, Core, Order, Outbox, Place, Seat, Shape, Start};
-use evenkeel_wire::message::LookUps;
-use evenkeel_wire::{RefusalCode, decode, encode, frame};
+use evenkeel_sim::{Core, Order, Outbox, Place, Seat, Shape, Start};
+use evenkeel_wire::message::{LookUps, Members, Redirect};
+use evenkeel_wire::{Frame, Refusal, RefusalCode, decode};
+use protocol::{Call, CallToken, reply};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -138,34 +138,34 @@ impl Core for Model {
         }
     }
 
-    fn serve(&self, call: Call) {
+    fn serve(&self, client: u64, request: Frame) {
+        let id = request.header.request_id;
+        if let Ok(queries) = decode::<LookUps>(&request) {
+            return self.outbox.answer(client, reply(id, &self.map.look_up(queries)));
+        }
+        let call = Call::decode(&self.shape, client, &request);
         let members = members(&self.shape, call.partition);
         let at_home = members[0] == self.place;
         let strong = call.request != Request::Get { consistency: Consistency::Eventual };
         let reads = !call.request.writes();
         let lax = self.errs(mistakes::STRONG_READ_FROM_COPY) && reads;
         if strong && !at_home && !lax || !members.contains(&self.place) {
-            return self.outbox.answer(&call, Answer::Leaderless);
+            let members = Members { version: 1, id_max: 3, seats: map::seats(&self.shape, call.partition) };
+            return self.outbox.answer(client, reply(id, &Redirect { leader: Some(1), members }));
         }
         let mut state = self.state.borrow_mut();
         if at_home && !state.ready {
-            return self.outbox.answer(&call, Answer::Refused(RefusalCode::Overloaded));
+            return self.outbox.answer(client, reply(id, &Refusal::new(RefusalCode::Overloaded, "starting")));
         }
         if reads {
             let image = state.contents.get(&call.partition).and_then(|content| content.images.get(&call.key));
             let returned = Some(image.copied().unwrap_or(Image::Absent));
-            return self.outbox.answer(&call, Answer::Settled(Outcome::Ok { returned }));
+            return self.outbox.answer(call.token.client, call.reply(Outcome::Ok { returned }));
         }
         state.calls.push_back(call);
         if let Some(writer) = state.writer.take() {
             writer.wake();
         }
-    }
-
-    fn look_up(&self, question: Question) {
-        let asked = decode::<LookUps>(&question.asked).expect("clients ask as they should");
-        let found = frame::open(encode(&self.map.look_up(asked), 0, 0));
-        self.outbox.found(question.token, Some(found.expect("sealed on the line above")));
     }
 
     fn obey(&self, _order: Order) {}
@@ -262,7 +262,7 @@ impl Model {
         loop {
             let call = self.next_call().await;
             let Some((record, outcome)) = self.judge(&call) else { continue };
-            let answer = || self.outbox.answer(&call, Answer::Settled(outcome));
+            let answer = || self.outbox.answer(call.token.client, call.reply(outcome));
             let Some(record) = record else {
                 answer();
                 continue;
@@ -358,15 +358,14 @@ impl Model {
         let (image, returned) = match call.request {
             Request::Put { value } => (Image::Value(value), Some(before)),
             Request::Delete => (Image::Absent, None),
-            Request::PutIf { expected, .. } if expected != before => {
+            _ if !call.condition_holds(before) => {
                 return Some((None, Outcome::ConditionFailed { found: Some(before) }));
             }
-            Request::PutIf { value, .. } => (Image::Value(value), None),
             Request::Increment { by } => {
                 let number = if let Image::Value(value) = before { value } else { 0 };
                 (Image::Value(number + by), Some(Image::Value(number + by)))
             }
-            Request::Get { .. } => unreachable!("reads are not queued"),
+            _ => unreachable!("reads are not queued, and conditions are separate"),
         };
         let Call { partition, key, token, .. } = *call;
         Some((Some(Record { partition, key, image, token, returned }), Outcome::Ok { returned }))

@@ -1,0 +1,385 @@
+//! The transport of a simulated client: frames over the simulated network, on virtual time.
+//!
+//! It injects client-side faults, and checks the use of the route cache.
+
+use crate::cluster::{CLIENTS_TABLE, Place, Shape};
+use crate::names::{place, table_name, there};
+use crate::seen::Seen;
+use crate::watch::Watch;
+use bytes::Bytes;
+use evenkeel_caller::{
+    Answered, BudgetPolicy, Caller, CallerState, Error, Failure, HedgePolicy, Hedging, LaneChoice,
+    LookupMode, Outcome, PrefetchedRoute, RetryBudget, RetryPolicy, Route, RouteCache, Target, Tokens,
+    Transport, lock, refusal,
+};
+use evenkeel_host::memory::TestRuntime;
+use evenkeel_host::{Mistake, Runtime};
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_wire::message::{LookUp, LookUps, LookedUp, Prepare, Sought, Word};
+use evenkeel_wire::{Frame, Kind, RefusalCode, decode, encode, frame};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// The reply to a look-up replaces a newer cached route.
+pub const OLDER_ANSWER_TAKEN: Mistake = Mistake("client: an older answer takes the place of a newer route");
+
+/// More routes than a run has partitions.
+const ROUTES_MAX: usize = 10_000;
+/// About one round trip: when a connection is reset, or a get is hedged.
+const ROUND_TRIP: Duration = Duration::from_millis(1);
+/// Longest delay of a replayed request.
+const REPLAY_NS_MAX: u64 = 8_000_000_000;
+/// The client id of replayed requests. Their replies are discarded.
+const REPLAYER: u64 = 999;
+
+/// What all clients of a run share.
+pub struct Environment {
+    pub runtime: TestRuntime,
+    pub shape: Rc<Shape>,
+    pub seen: Seen,
+    pub watch: Watch,
+    /// Requests that the network has not taken yet, with their clients and destinations.
+    pub outgoing: RefCell<Vec<(u64, Place, Frame)>>,
+}
+
+/// How a client's connections misbehave. A rate of 0 means never.
+#[derive(Clone, Copy, Default)]
+pub struct Faults {
+    /// A connection counts as lost when a reply takes this long.
+    pub silence: Duration,
+    /// One attempt in this many loses its connection while the request is in flight.
+    pub reset_once_in: u64,
+    /// One attempt in this many goes to a random core.
+    pub misroute_once_in: u64,
+    /// One request in this many arrives again later.
+    pub replay_once_in: u64,
+}
+
+/// One client.
+pub struct SimTransport {
+    pub id: u64,
+    pub env: Rc<Environment>,
+    /// How far its wall clock is ahead of true time.
+    pub wall_ahead_ns: Cell<i64>,
+    /// How many of the next attempts are lost with their connections.
+    pub outage: Cell<u32>,
+    /// The ids of attempts that have written, or still may.
+    pub unresolved: RefCell<BTreeSet<u64>>,
+    /// Look-ups so far, without those that follow an unhelpful one.
+    pub first_lookups: Cell<u64>,
+    /// Whether the next look-up retries a failed one.
+    pub lookup_failed: Cell<bool>,
+    this: Weak<SimTransport>,
+    state: CallerState,
+    faults: Faults,
+    cache: Mutex<RouteCache>,
+    /// The newest route version that was ever cached for each key.
+    versions: RefCell<BTreeMap<Vec<u8>, Word>>,
+    waiting: RefCell<BTreeMap<u64, oneshot::Sender<Frame>>>,
+    /// The index of the usual metadata server.
+    server: Cell<usize>,
+}
+
+/// A look-up in flight.
+pub struct Lookup {
+    server: Target,
+    result: Cell<Option<oneshot::Receiver<Option<Answered>>>>,
+}
+
+/// The simulated network needs no address.
+fn target(at: Place) -> Target {
+    Target { place: place(at, 0), address: "".into(), zone: "".into() }
+}
+
+fn warm_hedging() -> Mutex<Hedging> {
+    let mut hedging =
+        Hedging::new(HedgePolicy { percentile: 50.0, extra_percent: 100 }).expect("the policy is valid");
+    (0..1_000).for_each(|_| hedging.answered(ROUND_TRIP));
+    Mutex::new(hedging)
+}
+
+impl SimTransport {
+    /// A client with an empty cache. Its zone, hedging and retry limit vary with `id`.
+    pub fn new(id: u64, env: &Rc<Environment>, faults: Faults) -> Rc<SimTransport> {
+        let state = CallerState {
+            retry: RetryPolicy {
+                attempts_max: if id % 8 == 7 { 3 } else { 16 },
+                backoff_first_us: 1_000,
+                backoff_max_us: 50_000,
+            },
+            budget: Mutex::new(RetryBudget::new(BudgetPolicy::default(), 0)),
+            zone: Some(format!("zone-{}", id % 3)),
+            hedging: id.is_multiple_of(2).then(warm_hedging),
+            tokens: Tokens::new(u128::from(id) + 1),
+            counters: Arc::default(),
+            closed: false.into(),
+        };
+        Rc::new_cyclic(|this| SimTransport {
+            id,
+            env: Rc::clone(env),
+            wall_ahead_ns: Cell::default(),
+            outage: Cell::default(),
+            unresolved: RefCell::default(),
+            first_lookups: Cell::default(),
+            lookup_failed: Cell::default(),
+            this: this.clone(),
+            state,
+            faults,
+            cache: Mutex::new(RouteCache::new(ROUTES_MAX)),
+            versions: RefCell::default(),
+            waiting: RefCell::default(),
+            server: Cell::new(id as usize % 2),
+        })
+    }
+
+    /// A table, from the cache or together with the route to `key`.
+    pub async fn open_table(
+        &self,
+        table: &str,
+        key: &[u8],
+        deadline: Duration,
+    ) -> Result<(Arc<TableRow>, Option<PrefetchedRoute>), Error> {
+        if let Some(table) = lock(&self.cache).table(table) {
+            return Ok((table, None));
+        }
+        Caller(self).find_table(LookUp { table, sought: Sought::Owner, key }, false, deadline).await
+    }
+
+    /// The cached route to a key of the clients' table.
+    pub fn cached_route(&self, key: &[u8]) -> Option<Arc<Route>> {
+        let mut cache = lock(&self.cache);
+        let table = cache.table(&table_name(CLIENTS_TABLE))?;
+        cache.find(table.id, Sought::Owner, key)
+    }
+
+    pub fn drop_cache(&self) {
+        lock(&self.cache).forget_tables();
+        self.versions.take();
+    }
+
+    /// Reports errors that no fault can explain.
+    pub fn check_error(&self, error: &Error) {
+        if matches!(
+            error,
+            Error::Invalid { .. }
+                | Error::Internal { .. }
+                | Error::Forbidden { .. }
+                | Error::TableNotFound { .. }
+        ) {
+            self.env.watch.report(format!("client {} gets an unexpected error: {error}", self.id));
+        }
+    }
+
+    /// A reply arrives.
+    pub fn receive(&self, reply: Frame) {
+        let id = reply.header.request_id;
+        let is_uncertain =
+            matches!(refusal(&reply), Some((Some(RefusalCode::Unknown | RefusalCode::Failed), _)));
+        if reply.header.kind != Kind::Written as u16 && !is_uncertain {
+            self.unresolved.borrow_mut().remove(&id);
+        }
+        if let Some(waiter) = self.waiting.borrow_mut().remove(&id) {
+            // The attempt may have been abandoned.
+            let _ = waiter.send(reply);
+        }
+    }
+
+    fn send(&self, to: Place, request: Frame) -> oneshot::Receiver<Frame> {
+        let (waiter, reply) = oneshot::channel();
+        self.waiting.borrow_mut().insert(request.header.request_id, waiter);
+        self.env.outgoing.borrow_mut().push((self.id, to, request));
+        reply
+    }
+
+    fn once_in(&self, count: u64) -> bool {
+        count > 0 && self.random().is_multiple_of(count)
+    }
+
+    fn replay_later(&self, to: Place, request: &Frame) {
+        // A partition does not remember that it has rejected a single-partition transaction.
+        if decode::<Prepare>(request).is_ok_and(|prepare| prepare.is_alone) {
+            return;
+        }
+        // Most replays come soon, and some long after the transaction.
+        let delay = Duration::from_nanos(self.random() % (REPLAY_NS_MAX >> (self.random() % 12)));
+        let (env, request) = (Rc::clone(&self.env), request.clone());
+        self.env.runtime.spawn(async move {
+            env.runtime.sleep(delay).await;
+            // The reply must not pass for that of the original.
+            env.outgoing.borrow_mut().push((REPLAYER, to, request));
+        });
+    }
+
+    /// Takes the reply to a look-up into the cache; `None` if the server has rejected it.
+    fn refresh_cache(&self, table: &str, key: &[u8], reply: &Frame) -> Option<Answered> {
+        let found = decode::<LookedUp>(reply).ok()?;
+        self.check_route_version(key);
+        if self.errs(OLDER_ANSWER_TAKEN) {
+            lock(&self.cache).forget_tables();
+        }
+        let answered = lock(&self.cache).take(&[table], found).pop();
+        self.check_route_version(key);
+        answered
+    }
+
+    /// A cached route must never be replaced by an older one.
+    fn check_route_version(&self, key: &[u8]) {
+        let mut versions = self.versions.borrow_mut();
+        let Some(now) = self.cached_route(key).map(|route| route.word()) else {
+            versions.remove(key);
+            return;
+        };
+        if let Some(before) = versions.insert(key.to_vec(), now).filter(|before| *before > now) {
+            self.env
+                .watch
+                .report(format!("a client goes to a wrong partition again: by {now:?} after {before:?}"));
+        }
+    }
+}
+
+impl Transport for SimTransport {
+    type Instant = Duration;
+    type Elapsed = ();
+    type Link = Target;
+    type Lookup = Lookup;
+    type Trace = ();
+
+    fn state(&self) -> &CallerState {
+        &self.state
+    }
+
+    fn cache(&self) -> &Mutex<RouteCache> {
+        &self.cache
+    }
+
+    fn now(&self) -> Duration {
+        Duration::from_nanos(self.env.runtime.now_ns())
+    }
+
+    fn microseconds(&self, instant: Duration) -> u64 {
+        instant.as_micros() as u64
+    }
+
+    fn wall_ns(&self) -> u64 {
+        self.env.runtime.wall_ns().saturating_add_signed(self.wall_ahead_ns.get())
+    }
+
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
+        self.env.runtime.sleep(duration)
+    }
+
+    fn random(&self) -> u64 {
+        self.env.runtime.random()
+    }
+
+    async fn timeout_at<F: Future>(&self, deadline: Duration, future: F) -> Result<F::Output, ()> {
+        self.env.runtime.within(deadline.saturating_sub(self.now()), future).await.ok_or(())
+    }
+
+    fn address(&self, place: evenkeel_model::Place) -> Option<Target> {
+        Some(Target { place, ..target(there(place)) })
+    }
+
+    fn link(&self, wanted: &Target) -> Target {
+        if !self.once_in(self.faults.misroute_once_in) {
+            return wanted.clone();
+        }
+        let Shape { nodes, cores, .. } = *self.env.shape;
+        target(Place { node: self.random() as usize % nodes, core: self.random() as usize % cores })
+    }
+
+    fn peer(link: &Target) -> &Target {
+        link
+    }
+
+    /// Connections are restored at once, so no core stays suspected.
+    fn is_usable(&self, _: &Target) -> bool {
+        true
+    }
+
+    fn suspect(&self, _: &Target) {}
+
+    async fn exchange(
+        &self,
+        link: &Target,
+        _: LaneChoice,
+        encode: impl FnOnce(u64) -> Bytes,
+        sent: &mut bool,
+    ) -> Result<Frame, String> {
+        *sent = true;
+        if self.outage.replace(self.outage.get().saturating_sub(1)) > 0 {
+            return Err("network outage".to_owned());
+        }
+        let (to, id) = (there(link.place), self.random());
+        let request = frame::open(encode(id)).expect("the client encodes valid frames");
+        if self.once_in(self.faults.replay_once_in) {
+            self.replay_later(to, &request);
+        }
+        self.unresolved.borrow_mut().insert(id);
+        let timeout = if self.once_in(self.faults.reset_once_in) { ROUND_TRIP } else { self.faults.silence };
+        let reply = self.env.runtime.within(timeout, self.send(to, request)).await;
+        reply.and_then(Result::ok).ok_or_else(|| "connection lost".to_owned())
+    }
+
+    fn start_lookup(&self, mode: LookupMode<&Target>, query: LookUp<'_>, _: Duration) -> Lookup {
+        let is_first =
+            !self.lookup_failed.take() && matches!(mode, LookupMode::Usual | LookupMode::Piggyback(..));
+        self.first_lookups.update(|count| count + u64::from(is_first));
+        let servers = self.env.shape.servers();
+        let index = match mode {
+            LookupMode::OtherThan(Some(tried)) => usize::from(there(tried.place) == servers[0]),
+            LookupMode::OtherThan(None) => 1 - self.server.get(),
+            _ => self.server.get(),
+        };
+        let request = LookUps { is_sure: mode.is_consistent(), asked: vec![query] };
+        let request = encode(&request, self.random(), self.microseconds(self.faults.silence));
+        let reply = self.send(servers[index], frame::open(request).expect("it was just encoded"));
+        let (table, key) = (query.table.to_owned(), query.key.to_vec());
+        let (this, (done, result)) = (self.this.upgrade().expect("it is borrowed"), oneshot::channel());
+        self.env.runtime.spawn(async move {
+            let reply = this.env.runtime.within(this.faults.silence, reply).await;
+            let answered = reply.and_then(|reply| this.refresh_cache(&table, &key, &reply.ok()?));
+            if answered.is_none() {
+                this.server.set(1 - index);
+            }
+            // Most look-ups are not awaited.
+            let _ = done.send(answered);
+        });
+        Lookup { server: target(servers[index]), result: Cell::new(Some(result)) }
+    }
+
+    async fn lookup_result(&self, lookup: &Lookup, deadline: Duration) -> Result<Answered, Failure> {
+        let result = lookup.result.take().expect("a look-up is awaited once");
+        let outcome = match self.timeout_at(deadline, result).await {
+            Ok(Ok(Some(answered))) => return Ok(answered),
+            Ok(_) => Outcome::ConnectionLost { sent: false },
+            Err(()) => Outcome::Timeout { sent: false },
+        };
+        self.lookup_failed.set(true);
+        Err(Failure { outcome, message: "the metadata server is unavailable".to_owned() })
+    }
+
+    fn lookup_server(lookup: &Lookup) -> Option<&Target> {
+        Some(&lookup.server)
+    }
+
+    fn has_metadata_servers(&self) -> bool {
+        true
+    }
+
+    async fn lookup_in_catalogue(&self, _: LookUp<'_>, _: Duration) -> Result<Answered, Error> {
+        unreachable!("simulated clusters have metadata servers")
+    }
+
+    async fn catalogue_route(&self, _: Option<&Arc<Route>>) -> Result<Arc<Route>, Error> {
+        unreachable!("only the operator calls the control plane")
+    }
+
+    fn errs(&self, mistake: Mistake) -> bool {
+        self.env.runtime.errs(mistake)
+    }
+}
