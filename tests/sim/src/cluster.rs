@@ -11,17 +11,16 @@ use crate::seen::Seen;
 use crate::swarm::News;
 use crate::tables::{Feed, Rows};
 use crate::watch::{Ballot, Watch};
-use evenkeel_control::metadata::LedGroups;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::catalogue::Duties;
 use evenkeel_model::{NodeLife, key};
+use evenkeel_node_service::NodeState;
 use evenkeel_wire::Frame;
 use evenkeel_wire::message::NodeChange;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
-use std::sync::Arc;
 
 /// A core of a node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -86,6 +85,19 @@ pub struct Shape {
     pub padding_bytes: usize,
     /// What items are like if tables do more than keep them.
     pub items: Option<Rc<Items>>,
+    /// The throughput limit that clients run into.
+    pub throttle: Throttle,
+}
+
+/// A throughput limit, in capacity units per second.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Throttle {
+    /// Limits are far above the load.
+    None,
+    /// Of each partition.
+    Partition(u32),
+    /// Of the clients' table, for reads and for writes.
+    Table(u32),
 }
 
 impl Shape {
@@ -95,7 +107,7 @@ impl Shape {
         (0..self.nodes).flat_map(move |node| (0..cores).map(move |core| Place { node, core }))
     }
 
-    /// The cores that serve metadata: one that holds the catalogue at first, and one that does not.
+    /// The cores that serve metadata: one does so itself, and beside the other runs a dedicated server.
     pub fn servers(&self) -> [Place; 2] {
         [Place { node: 0, core: 0 }, Place { node: self.nodes - 1, core: self.cores - 1 }]
     }
@@ -295,8 +307,8 @@ pub struct Start<M> {
     pub announces: bool,
     /// Whether only frames of the log are damaged on its disk, so that it must start without them.
     pub salvages: bool,
-    /// What its node leads. All cores of the node share this.
-    pub led: Arc<LedGroups>,
+    /// What all cores of its node share.
+    pub node: NodeState,
     /// What its metadata server hears, if it has one.
     pub news: News,
     /// Where it sends its log, if archives are kept.

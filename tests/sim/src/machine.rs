@@ -6,11 +6,10 @@ use crate::copies::DiskCopy;
 use crate::seen::Seen;
 use crate::swarm::News;
 use crate::watch::Watch;
-use evenkeel_control::metadata::LedGroups;
 use evenkeel_host::Mistake;
 use evenkeel_host::memory::{Append, MemoryDisk, Random, TestRuntime};
+use evenkeel_node_service::NodeState;
 use std::rc::Rc;
-use std::sync::Arc;
 
 /// Shortest and longest time of an operation on a healthy disk.
 const USUAL_NS: std::ops::Range<u64> = 60_000..400_000;
@@ -67,8 +66,8 @@ pub(crate) struct Birth<'a> {
     pub announces: bool,
     /// Whether it must start without rotten frames.
     pub salvages: bool,
-    /// What its node leads.
-    pub led: &'a Arc<LedGroups>,
+    /// What all cores of its node share.
+    pub node: &'a NodeState,
     /// What metadata servers hear.
     pub news: News,
     pub archive: &'a Option<Archive>,
@@ -122,12 +121,8 @@ impl<C: Core> Slot<C> {
             incarnations: birth.incarnations.to_vec(),
             announces: birth.announces,
             salvages: birth.salvages,
-            led: Arc::clone(birth.led),
-            // If one has to find everything in the maps of others, these must have it.
-            news: match birth.news {
-                News::Compared if birth.shape.servers().last() != Some(&self.place) => News::All,
-                news => news,
-            },
+            node: birth.node.clone(),
+            news: birth.news,
             archive: birth.archive.clone(),
             disk: self.disk.clone(),
             is_old: self.is_old,

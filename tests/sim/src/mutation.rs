@@ -9,6 +9,7 @@ use evenkeel_caller::mistakes as caller;
 use evenkeel_changes::mistakes as changes;
 use evenkeel_control::mistakes as control;
 use evenkeel_host::Mistake;
+use evenkeel_node_service::mistakes as service;
 use evenkeel_partition::mistakes as partition;
 use evenkeel_storage::mistakes as storage;
 
@@ -55,7 +56,7 @@ const fn archived(mistake: Mistake, seed: u64) -> Row {
 
 /// All of them, but for those that need a [scene](crate::scene) of their own, or are found in tests of the crate that could
 /// make them: they take several rare events within a millisecond.
-pub static TABLE: [Row; 60] = [
+pub static TABLE: [Row; 66] = [
     row(1, partition::SENT_BEFORE_DURABLE, 3),
     row(8, partition::SWAP_BEFORE_LEARNED, 0),
     row(9, IDENTITY_REUSED, 3),
@@ -116,4 +117,10 @@ pub static TABLE: [Row; 60] = [
     archived(archive::ENTRY_LEFT_OUT, 0),
     archived(archive::PARENT_FORGOTTEN, 1),
     archived(partition::MADE_EMPTY, 0),
+    row(0, service::KEY_NOT_FORWARDED, 0),
+    row(0, service::ABSENT_CHILD_SKIPPED, 0),
+    row(0, service::RANGE_ENDS_AT_SPLIT, 0),
+    row(0, service::WRITE_NOT_CHARGED, 0),
+    row(0, service::TABLE_QUOTA_IGNORED, 0),
+    row(0, service::THROTTLED_WRITE_APPLIED, 0),
 ];

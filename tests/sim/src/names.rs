@@ -85,15 +85,19 @@ pub fn is_hidden(table: u32) -> bool {
 
 /// The nodes that there are, as a configuration lists them.
 pub fn addresses(shape: &Shape, incarnations: &[u32]) -> Vec<NodeAddress> {
-    let shards = u16::try_from(shape.cores).expect("few cores");
-    let address = |(node, &incarnation): (usize, &u32)| NodeAddress {
-        id: place(cluster::Place { node, core: 0 }, incarnation).node,
-        zone: format!("zone-{}", shape.zone(node)),
-        host: "127.0.0.1".to_owned(),
+    let node = |(node, &incarnation)| place(cluster::Place { node, core: 0 }, incarnation).node;
+    incarnations.iter().enumerate().map(node).map(|id| address(shape, id)).collect()
+}
+
+/// The address of a node.
+pub fn address(shape: &Shape, id: NodeId) -> NodeAddress {
+    NodeAddress {
+        id,
+        zone: format!("zone-{}", shape.zone(node_number(id).0)),
+        host: format!("node-{id}"),
         port_base: 7000,
-        shards,
-    };
-    incarnations.iter().enumerate().map(address).collect()
+        shards: u16::try_from(shape.cores).expect("few cores"),
+    }
 }
 
 /// The members that the catalogue is founded with, and whose places a configuration names.

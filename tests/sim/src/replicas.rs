@@ -1,55 +1,47 @@
-//! The real implementation: a core of a node from `node/partition`, with its engine, its log and its groups, and the
-//! control plane from `node/control` beside the member of the catalogue.
+//! The real implementation: each core runs `node/node` on its own engine, observed by the checkers.
 
-mod answering;
-mod archive;
-mod calls;
 mod contents;
-mod coordinator;
-mod far;
+mod forwarding;
 mod listing;
 mod looking;
-mod members;
 mod metadata;
+mod node;
 mod noticing;
+mod observers;
 mod orders;
-mod service;
 mod splits;
 mod tampering;
-mod transacting;
+mod throughput;
+mod transport;
 mod watching;
-mod way;
 
-pub use coordinator::FINISHED_BEFORE_DECIDED;
+pub(crate) use node::settings;
 
 use crate::cluster::{
-    self, Answer, Call, Catalogue, Core, OUTCOMES_BYTES_MAX, Order, Outgoing, Question, ReplicaState,
-    Resident, Shape, Start,
+    self, Catalogue, Core, OUTCOMES_BYTES_MAX, Order, Outgoing, ReplicaState, Resident, Shape, Start,
 };
 use crate::maps::Mapped;
-use crate::names::{addresses, catalogue_seats, part, partition_id, partition_number, place, sitting};
+use crate::names::{address, part, partition_id, partition_number, place, sitting};
 use crate::run::{Plan, Report, run};
 use crate::tables::{Feed, Rows};
 use crate::violation::Failure;
-use archive::Post;
 use contents::Contents;
-use evenkeel_control::Nodes;
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
-use evenkeel_model::{ClusterId, Generation, MemberId, MemberKind, PartitionId, Place, Timestamp};
+use evenkeel_model::{ClusterId, Generation, MemberKind, NodeId, PartitionId, Place};
+use evenkeel_node_service::Principal;
 use evenkeel_partition::{CoreConfig, OUTCOMES_KEPT_NS, Partition, Shard, Stopped};
 use evenkeel_storage::engine::inspect::inspect;
 use evenkeel_storage::{Engine, EngineConfig, Limits, OpenError, PageSettings, Recovery, WalConfig};
-use evenkeel_wire::RefusalCode;
+use evenkeel_wire::Frame;
 use listing::Listing;
 use looking::Looks;
+use node::Node;
 use noticing::Noticed;
-use service::{Identity, Service};
 use splits::Splits;
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 use watching::{Addressed, Said, Way};
 
@@ -76,17 +68,18 @@ type LocalShard = Shard<MemoryDisk, TestRuntime>;
 pub struct Replicas {
     at: cluster::Place,
     own: Place,
-    shape: Rc<Shape>,
     outbox: cluster::Outbox<Addressed>,
     runtime: TestRuntime,
     /// Nothing until the log has been read.
-    service: Rc<OnceCell<Rc<Service>>>,
+    node: Rc<OnceCell<Rc<Node>>>,
     /// What is wrong with the disk.
     damage: Rc<RefCell<Option<String>>>,
     /// The scrub that is under way, and the last one that has found no damage.
     scrubs: Rc<Cell<(Option<u64>, Option<u64>)>>,
     /// How far others' logs have come, as this core was told.
     told: RefCell<BTreeMap<Place, u64>>,
+    /// The nodes that have sent replication messages.
+    linked: RefCell<BTreeSet<NodeId>>,
     is_old: bool,
     noticed: RefCell<Noticed>,
     looks: RefCell<Looks>,
@@ -173,35 +166,6 @@ async fn open_engine(start: &Start<Addressed>, own: Place) -> Result<(LocalEngin
     }
 }
 
-/// Takes up what is on the disk.
-async fn open(start: &Start<Addressed>, own: Place) -> Result<Service, OpenError> {
-    let (engine, recovery) = open_engine(start, own).await?;
-    let Start { place: at, shape, outbox, is_old, runtime, incarnations, .. } = start;
-    if recovery.cut.is_some() {
-        outbox.note("cut tail");
-    }
-    let mut config = core_config(own, Way { from: own, outbox: outbox.clone(), is_old: *is_old });
-    let post = start.archive.as_ref().map(|archive| Post::new(archive, runtime));
-    config.referee = post.as_ref().map(Post::referee);
-    let shard = Shard::open(engine.clone(), runtime.clone(), config, &recovery);
-    let shard = Rc::new(shard.expect("what was written can be read"));
-    let kept = post.map(|post| post.begin(&shard, &engine, runtime));
-    let founders = catalogue_seats(incarnations);
-    let holders = founders.iter().map(|founder| founder.place).collect();
-    let former = incarnations[at.node].checked_sub(1).filter(|_| start.announces);
-    let identity = Identity {
-        own,
-        store: own.node.0.into(),
-        replaces: former.map(|former| place(*at, former).node),
-        nodes: Rc::new(Nodes::new(addresses(shape, incarnations), holders)),
-        founders,
-        led: Arc::clone(&start.led),
-        serves_metadata: shape.servers().contains(at),
-        news: start.news,
-    };
-    Ok(Service::new(identity, shard, engine, kept, runtime.clone(), outbox.clone()))
-}
-
 impl Core for Replicas {
     type Message = Addressed;
 
@@ -221,13 +185,13 @@ impl Core for Replicas {
         let core = Replicas {
             at: start.place,
             own,
-            shape: start.shape.clone(),
             outbox: start.outbox.clone(),
             runtime: start.runtime.clone(),
-            service: Rc::default(),
+            node: Rc::default(),
             damage: Rc::default(),
             scrubs: Rc::default(),
             told: RefCell::default(),
+            linked: RefCell::default(),
             is_old: start.is_old,
             noticed: RefCell::default(),
             looks: RefCell::default(),
@@ -235,22 +199,17 @@ impl Core for Replicas {
             listing: RefCell::default(),
             contents: RefCell::default(),
         };
-        let (slot, damage) = (core.service.clone(), core.damage.clone());
+        let (slot, damage) = (core.node.clone(), core.damage.clone());
         core.runtime.spawn(async move {
-            let service = match open(&start, own).await {
-                Ok(service) => Rc::clone(slot.get_or_init(|| Rc::new(service))),
-                Err(error) => {
-                    damage.replace(Some(error.to_string()));
-                    return;
+            match open_engine(&start, own).await {
+                Ok((engine, recovery)) => {
+                    if recovery.cut.is_some() {
+                        start.outbox.note("cut tail");
+                    }
+                    let node = Node::start(start, own, engine, recovery).await;
+                    slot.get_or_init(|| node).run().await;
                 }
-            };
-            // The cluster is formed once: a member that was removed must not come back.
-            if start.life == 1 && incarnation == 0 {
-                service.found().await;
-            }
-            service.begin();
-            if let Some(items) = &start.shape.items {
-                service.begin_to_tend(start.shape.partitions, items);
+                Err(error) => drop(damage.replace(Some(error.to_string()))),
             }
         });
         core
@@ -258,57 +217,37 @@ impl Core for Replicas {
 
     fn receive(&self, _from: cluster::Place, Addressed { from, to, said }: Addressed) {
         // The message may be for a node that is gone.
-        let Some(service) = self.service.get().filter(|_| to == self.own) else { return };
+        let Some(node) = self.node.get().filter(|_| to == self.own) else { return };
         match said {
             Said::Core(message) => {
+                // A real replication link begins with an exchange of addresses.
+                if self.linked.borrow_mut().insert(from.node) {
+                    node.service.identity.nodes.learn(address(&node.start.shape, from.node));
+                }
                 self.note_arrival(from, &message);
-                service.note_half(&message);
-                service.shard.receive(from, message);
+                node.note_half(&message);
+                node.service.receive(from, message);
             }
-            Said::Request { number, request } if service.calls.take(number) => {
-                let service = Rc::clone(service);
-                self.runtime.spawn(async move {
-                    let answer = service.carry_out(request).await;
-                    service.calls.answer(from, number, answer);
-                });
+            Said::Request(request) if node.calls.is_new(&request) => {
+                let calls = Rc::clone(&node.calls);
+                let send = move |response| calls.send(from, Said::Response(response));
+                node.serve(Principal::node(from.node), request, Box::new(send));
             }
-            Said::Request { .. } => {}
-            Said::Answer { number, answer, catalogue } => {
-                service.calls.answered(number, answer, &catalogue);
-            }
+            Said::Request(_) => {}
+            Said::Response(response) => node.calls.complete(response),
+            Said::Overloaded => drop(node.calls.overloaded.borrow_mut().insert(from, self.runtime.now_ns())),
         }
     }
 
-    fn serve(&self, call: Call) {
-        let Some(service) = self.service.get() else {
-            // Its log is being read.
-            return self.outbox.answer(&call, Answer::Leaderless);
-        };
-        let Some(partition) = self.owner(&call) else {
-            return self.outbox.answer(&call, Answer::Refused(RefusalCode::WrongPartition));
-        };
-        let nodes = Rc::clone(&service.identity.nodes);
-        let (outbox, shape) = (self.outbox.clone(), self.shape.clone());
-        self.runtime.spawn(async move {
-            if let Some(answer) = answering::answer(&partition, &call, &shape, &nodes, &outbox).await {
-                outbox.answer(&call, answer);
-            }
-        });
-    }
-
-    fn look_up(&self, question: Question) {
-        let (outbox, service) = (self.outbox.clone(), self.service.get().cloned());
-        self.runtime.spawn(async move {
-            let found = match service {
-                Some(service) => service.look_up(&question.asked).await,
-                None => None,
-            };
-            outbox.found(question.token, found);
-        });
+    fn serve(&self, client: u64, request: Frame) {
+        // A shard listens only once it has read its WAL.
+        let (Some(node), outbox) = (self.node.get(), self.outbox.clone()) else { return };
+        let from = Principal { is_client: true, ..Principal::default() };
+        node.serve(from, request, Box::new(move |response| outbox.answer(client, response)));
     }
 
     fn obey(&self, order: Order) {
-        let Some(service) = self.service.get() else { return };
+        let Some(node) = self.node.get().cloned() else { return };
         match order {
             Order::Transfer { partition } => {
                 if let Some(partition) = self.local(partition).filter(|partition| partition.serves()) {
@@ -317,49 +256,31 @@ impl Core for Replicas {
                 }
             }
             Order::Scrub { node, number } if node == self.at.node => self.scrub(number),
-            Order::Scrub { .. } => {}
-            Order::MakeTable { table } => service.make_table(table, self.shape.items.as_deref()),
-            Order::MakeLedger => service.make_ledger(),
-            Order::ChangeIndex { is_made } => service.change_index(is_made),
-            Order::DeleteTable { table } => service.delete_table(table),
-            Order::CutTable { time_ns } => service.cut_table(Timestamp(time_ns)),
-            Order::RestoreTable => service.restore_table(),
-            Order::Split { partition, generation, key } => {
-                service.wish_split(partition_id(partition), Generation(generation), self.shape.encoded(key));
-            }
-            Order::ChangeNode { node, incarnation, change } => {
-                let place = place(cluster::Place { node, core: 0 }, incarnation);
-                service.change_node(place.node, change);
-            }
-            Order::Serve { at, serves } if at == self.at => service.serve_metadata(serves),
-            Order::Serve { .. } => {}
-            Order::Drop { partition, member, at } if at == self.at => {
-                service.drop_member(partition_id(partition), MemberId(member));
-            }
-            Order::Drop { .. } => {}
+            Order::Serve { at, serves } if at == self.at => node.serve_metadata(serves),
+            _ => self.runtime.spawn(async move { drop(node.obey(order).await) }),
         }
     }
 
     fn end_turn(&self, sent: &[Outgoing<Addressed>]) -> bool {
-        let Some(service) = self.service.get() else { return false };
+        let Some(node) = self.node.get() else { return false };
         let mut splits = self.splits.borrow_mut();
-        let is_splitting = splits.look_for_ends(service, sent);
-        splits.compare(service, &mut self.looks.borrow_mut());
+        let is_splitting = splits.look_for_ends(node, sent);
+        splits.compare(node, &mut self.looks.borrow_mut());
         is_splitting
     }
 
     fn stopped(&self) -> Option<String> {
-        Some(self.service.get()?.shard.failure()?.to_string())
+        Some(self.node.get()?.shard.failure()?.to_string())
     }
 
     fn damage(&self) -> Option<String> {
         let is_outdone = |stopped: &Stopped| matches!(stopped, Stopped::OldCopy { .. });
-        let outdone = || Some(self.service.get()?.shard.failure().filter(is_outdone)?.to_string());
+        let outdone = || Some(self.node.get()?.shard.failure().filter(is_outdone)?.to_string());
         self.damage.borrow().clone().or_else(outdone)
     }
 
     fn log_frame(&self) -> Option<u64> {
-        self.service.get().map(|service| service.engine.statistics().frame_durable)
+        self.node.get().map(|node| node.engine.statistics().frame_durable)
     }
 
     fn was_told_of(&self, other: cluster::Place, incarnation: u32) -> u64 {
@@ -376,34 +297,34 @@ impl Core for Replicas {
     }
 
     fn map(&self) -> Option<Mapped> {
-        self.service.get()?.mapped()
+        self.node.get()?.mapped()
     }
 
     fn feeds(&self) -> Vec<Feed> {
-        self.service.get().map_or(Vec::new(), |service| service.feeds())
+        self.node.get().map_or(Vec::new(), |node| node.feeds())
     }
 
     fn rows(&self, partition: usize, ticket: Option<u64>) -> Option<Rc<Rows>> {
-        let (service, member) = (self.service.get()?, self.local(partition)?);
+        let (node, member) = (self.node.get()?, self.local(partition)?);
         let is_led = member.serves();
-        is_led.then(|| self.contents.borrow_mut().look(partition, &member, &service.engine, ticket)).flatten()
+        is_led.then(|| self.contents.borrow_mut().look(partition, &member, &node.engine, ticket)).flatten()
     }
 
     fn residents(&self) -> Option<Vec<Resident>> {
-        let service = self.service.get().filter(|_| !self.is_old)?;
+        let node = self.node.get().filter(|_| !self.is_old)?;
         let resident = |partition: Rc<Local>| {
             let (id, member) = (partition.row().id, partition.member());
             let is_log = partition.redirect().members.configuration.kind(member) == Some(MemberKind::Log);
-            let let_go = is_log.then(|| service.engine.applied(id).slot.0);
+            let let_go = is_log.then(|| node.engine.applied(id).slot.0);
             let (partition, end) = (partition_number(id), partition.report().end.0);
             Resident { partition, member: member.0, end, let_go }
         };
-        let partitions = service.shard.partitions().into_iter().filter(|partition| !partition.is_split());
+        let partitions = node.shard.partitions().into_iter().filter(|partition| !partition.is_split());
         Some(partitions.map(resident).collect())
     }
 
     fn is_forgetful(&self) -> bool {
-        self.service.get().is_some_and(|service| service.shard.is_forgetful())
+        self.node.get().is_some_and(|node| node.shard.is_forgetful())
     }
 
     fn listed(disk: &MemoryDisk) -> Vec<usize> {
@@ -414,19 +335,19 @@ impl Core for Replicas {
     }
 
     fn replicas(&self) -> Vec<ReplicaState> {
-        let Some(service) = self.service.get() else { return Vec::new() };
-        self.notice(&service.shard);
-        service.note_cuts();
+        let Some(node) = self.node.get() else { return Vec::new() };
+        self.notice(&node.shard);
+        node.note_cuts();
         // Members on an older copy no longer answer for what they hold.
-        let partitions = service.shard.partitions().into_iter().filter(|_| !self.is_old);
-        partitions.filter_map(|partition| self.state(&service.shard, &partition)).collect()
+        let partitions = node.shard.partitions().into_iter().filter(|_| !self.is_old);
+        partitions.filter_map(|partition| self.state(&node.shard, &partition)).collect()
     }
 }
 
 impl Replicas {
     /// Scrubs everything, unless a scrub is under way.
     fn scrub(&self, number: u64) {
-        let Some(engine) = self.service.get().map(|service| service.engine.clone()) else { return };
+        let Some(engine) = self.node.get().map(|node| node.engine.clone()) else { return };
         let (under_way, found) = self.scrubs.get();
         if under_way.is_some() || found == Some(number) {
             return;
@@ -442,15 +363,7 @@ impl Replicas {
 
     /// The member of a partition that is here.
     fn local(&self, partition: usize) -> Option<Rc<Local>> {
-        self.service.get()?.local(partition_id(partition))
-    }
-
-    /// The partition that a call names, or the half of it that owns the key.
-    fn owner(&self, call: &Call) -> Option<Rc<Local>> {
-        let shard = &self.service.get()?.shard;
-        let (id, key) = (partition_id(call.partition), self.shape.encoded(call.key));
-        let named = shard.serving(id, Generation(call.generation)).filter(|named| !named.is_split());
-        named.or_else(|| shard.heirs(id).into_iter().find(|half| half.row().owns(&key)))
+        self.node.get()?.local(partition_id(partition))
     }
 
     /// What the member of a partition holds, if it has a part in its group.

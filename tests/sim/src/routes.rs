@@ -126,6 +126,7 @@ mod tests {
             cache_bytes: 0,
             padding_bytes: 0,
             items: None,
+            throttle: crate::cluster::Throttle::None,
         }
     }
 

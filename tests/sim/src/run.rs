@@ -16,7 +16,7 @@ mod duties;
 
 use crate::census::Census;
 use crate::client::{Clients, Workload};
-use crate::cluster::{Core, OUTCOMES_BYTES_MAX, Place, REPLICAS, ReplicaState, Shape};
+use crate::cluster::{Core, OUTCOMES_BYTES_MAX, Place, REPLICAS, ReplicaState, Shape, Throttle};
 use crate::deals::Mood;
 use crate::focus::Focus;
 use crate::harm::{Harm, HarmKind};
@@ -42,6 +42,8 @@ pub const OPERATIONS_MIN: u64 = 1_000;
 pub const CRASHES_MIN: u64 = 3;
 /// One seed in this many has items that do not fit into the part of the outcomes' memory kept for items.
 const LARGE_ITEMS_EVERY: u64 = 16;
+/// Two seeds in this many have a low throughput limit.
+const THROTTLED_EVERY: u64 = 16;
 /// Pause before the next crash if clients have done enough and only crashes are missing.
 const CRASH_PAUSE_NS: u64 = 100_000_000;
 /// How long the phase with faults lasts at most.
@@ -164,6 +166,7 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         cache_bytes: if random.once_in(2) { 64 * 1024 } else { 8 * 1024 },
         padding_bytes: if plan.seed % LARGE_ITEMS_EVERY == 5 { OUTCOMES_BYTES_MAX / 4 } else { 0 },
         items: None,
+        throttle: Throttle::None,
     };
     let (mut swarm, mut workload) = (Swarm::draw(&mut random), Workload::draw(&mut random));
     if plan.calm_network {
@@ -172,6 +175,12 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
     swarm.suit(&shape);
     let focus = duties::begin::<C>(plan, &mut shape, &mut swarm, &mut workload);
     let archive = archive::begin::<C>(plan, &mut shape, &mut swarm);
+    // Background workers write without limits, so runs that have them are not throttled.
+    shape.throttle = match plan.seed % THROTTLED_EVERY {
+        3 if shape.items.is_none() => Throttle::Partition(40),
+        11 if shape.items.is_none() => Throttle::Table(30),
+        _ => Throttle::None,
+    };
     workload.clients = workload.clients.min(plan.clients_max.unwrap_or(u64::MAX));
     let splits_max = plan.splits_max.unwrap_or(shape.partitions);
     let mut world = World::new(shape, archive, swarm, random, plan.mistakes, plan.tracing);

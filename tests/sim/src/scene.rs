@@ -64,6 +64,7 @@ impl Scene {
             cache_bytes: 64 * 1024,
             padding_bytes: 0,
             items: None,
+            throttle: crate::cluster::Throttle::None,
         };
         let archive = Archive::new(1, mistakes);
         let kept = archives.then(|| archive.clone());

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 /// Events that a range of seeds must have seen, or it counts as failed: the rare paths that it is
 /// meant to test.
-pub const REQUIRED: [&str; 50] = [
+pub const REQUIRED: [&str; 53] = [
     "cut tail",
     "segment wrap",
     "swap",
@@ -59,6 +59,9 @@ pub const REQUIRED: [&str; 50] = [
     "archive compared with a mark",
     "table restored",
     "restore resumed by another leader",
+    "scan forwarded to child partitions",
+    "partition throttled",
+    "table throttled",
 ];
 
 /// How often each event happened.

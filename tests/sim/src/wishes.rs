@@ -114,6 +114,7 @@ mod tests {
             cache_bytes: 0,
             padding_bytes: 0,
             items: None,
+            throttle: crate::cluster::Throttle::None,
         };
         let part = |from: usize, to: usize| Part {
             lower: shape.encoded(from),

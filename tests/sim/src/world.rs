@@ -9,7 +9,7 @@ mod machines;
 use crate::archives::Archive;
 use crate::client::ClientEvent;
 use crate::clock::Clock;
-use crate::cluster::{Call, Core, Order, Outgoing, Place, Shape};
+use crate::cluster::{Core, Order, Outgoing, Place, Shape};
 use crate::harm::{Harm, RottenPage};
 use crate::machine::{Crash, Slot};
 use crate::network::{End, Fate, Network};

@@ -66,7 +66,7 @@ impl Looks {
     }
 }
 
-async fn all_items(member: Rc<Local>) -> Result<Page, ReadError> {
+pub async fn all_items(member: Rc<Local>) -> Result<Page, ReadError> {
     let request = RangeRequest {
         lower: &[0],
         upper: None,

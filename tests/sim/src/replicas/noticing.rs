@@ -57,7 +57,8 @@ impl Replicas {
         let (recycled, read_back) =
             (shard.statistics().segments_recycled, shard.statistics().entries_read_back);
         let MergeCounts { flips: checkpoints, marks_passed, .. } = shard.checkpoints();
-        let mended = self.service.get().map_or(0, |service| service.mended());
+        let mended =
+            self.node.get().and_then(|node| node.with_keeper(|keeper| keeper.counts().mended)).unwrap_or(0);
         for (event, now, before) in [
             ("segment wrap", recycled, std::mem::replace(&mut noticed.segments_recycled, recycled)),
             ("entry read back", read_back, std::mem::replace(&mut noticed.read_back, read_back)),
@@ -99,8 +100,10 @@ impl Replicas {
 
     /// Counts what was done about the archive. It and all copies never differ.
     fn notice_archive(&self, noticed: &mut Noticed) {
-        let Some(kept) = self.service.get().and_then(|service| service.archive.as_ref()) else { return };
-        let counts = kept.archiver.counts();
+        let Some(archiver) = self.node.get().and_then(|node| node.service.archive.archiver().ok()) else {
+            return;
+        };
+        let counts = archiver.counts();
         if counts.differences.get() > 0 {
             self.outbox.watch().report(format!("{} differs from the archive, and so do all copies", self.at));
         }

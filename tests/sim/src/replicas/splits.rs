@@ -3,13 +3,12 @@
 
 use super::Local;
 use super::looking::Looks;
-use super::service::Service;
+use super::node::Node;
 use super::watching::{Addressed, Said};
 use crate::cluster::{Outgoing, may_be_founder};
 use crate::names::partition_number;
-use evenkeel_model::{Generation, MemberId, PartitionId, Slot};
+use evenkeel_model::{MemberId, PartitionId, Slot};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage};
-use evenkeel_wire::message::{ShardWishes, SplitReason, SplitWish};
 use std::rc::Rc;
 
 /// What one life of a core has seen of splits.
@@ -25,10 +24,10 @@ pub struct Splits {
 
 impl Splits {
     /// Looks at what a core sends at the end of a turn. Yields whether it begins to propose a split with that.
-    pub fn look_for_ends(&mut self, service: &Service, sent: &[Outgoing<Addressed>]) -> bool {
+    pub fn look_for_ends(&mut self, node: &Node, sent: &[Outgoing<Addressed>]) -> bool {
         let before = self.ending.len();
         for partition in sent.iter().filter_map(changed_for_long) {
-            let whole = service.local(partition).filter(|whole| whole.halves_in_log().is_some());
+            let whole = node.local(partition).filter(|whole| whole.halves_in_log().is_some());
             let is_new = |whole: &Rc<Local>| self.ending.iter().all(|known| !Rc::ptr_eq(known, whole));
             let whole = whole.filter(is_new);
             self.ending.extend(whole);
@@ -38,8 +37,8 @@ impl Splits {
 
     /// Reads what partitions hold when only the last entry of their logs is under way, and what their halves begin with.
     /// Either lasts for a moment only, so this has to be called after each turn of the core.
-    pub fn compare(&mut self, service: &Service, looks: &mut Looks) {
-        let (shard, outbox) = (&service.shard, &service.outbox);
+    pub fn compare(&mut self, node: &Node, looks: &mut Looks) {
+        let (shard, outbox) = (&node.shard, &node.outbox);
         let count = shard.split_count();
         if std::mem::replace(&mut self.count, count) != count {
             let begun = |half: Rc<Local>| (half.applied(), half);
@@ -86,7 +85,7 @@ fn changed_for_long(sent: &Outgoing<Addressed>) -> Option<PartitionId> {
     entries.last().filter(|last| last.lasting).map(|_| *partition)
 }
 
-impl Service {
+impl Node {
     /// Counts the partitions that an earlier life has split, as soon as this one cuts them.
     pub fn note_cuts(&self) {
         let mut left = self.uncut.borrow_mut();
@@ -110,15 +109,6 @@ impl Service {
         if halves.any(|halves| halves.contains(&half)) {
             self.outbox.note("split learned from a half");
         }
-    }
-
-    /// Has the control plane hear that a partition should be split, if it runs here.
-    pub fn wish_split(&self, partition: PartitionId, generation: Generation, key: Vec<u8>) {
-        let Some(control) = self.control() else { return };
-        let wish = SplitWish { partition, generation, key, reason: SplitReason::Traffic };
-        let wishes = ShardWishes { place: self.identity.own, wishes: vec![wish] };
-        // Whoever still wants it says so again, and maybe to another leader of the catalogue.
-        let _ = control.hear_wishes(&wishes);
     }
 
     /// Counts a founder of a half that has just been made and begins with nothing, because its core missed the split.

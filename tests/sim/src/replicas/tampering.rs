@@ -13,8 +13,7 @@ impl Replicas {
     /// # Panics
     /// If the copy is not here.
     pub fn falsify(&self, partition: usize, key: Vec<u8>) {
-        let (engine, id) =
-            (self.service.get().expect("the core is up").engine.clone(), partition_id(partition));
+        let (engine, id) = (self.node.get().expect("the core is up").engine.clone(), partition_id(partition));
         self.runtime.spawn(async move {
             let query = RangeQuery {
                 lower: Vec::new(),
@@ -42,6 +41,6 @@ impl Replicas {
 
     /// How often copies here were replaced because they were wrong.
     pub fn mended(&self) -> u64 {
-        self.service.get().map_or(0, |service| service.shard.mended_count())
+        self.node.get().map_or(0, |node| node.shard.mended_count())
     }
 }

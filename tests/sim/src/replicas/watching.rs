@@ -2,17 +2,16 @@
 //! entries that are not applied are reported. Also puts messages into words for people.
 
 use super::Local;
-use super::calls::{Answer, Request};
 use crate::cluster;
 use crate::names::{partition_number, there};
 use crate::watch::Watch;
 use evenkeel_model::catalogue::{PartitionRow, partitions_prefix};
 use evenkeel_model::{ItemView, MemberKind, PartitionId, Place};
-use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox, ReadError};
+use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
 use evenkeel_paxos::Message;
 use evenkeel_storage::Operation;
+use evenkeel_wire::{Frame, Kind, Refusal, decode};
 use std::fmt;
-use std::rc::Rc;
 
 /// A message with its sending and receiving node, because another node may have taken the place by now.
 #[derive(Clone, Debug)]
@@ -26,16 +25,10 @@ pub struct Addressed {
 #[derive(Clone, Debug)]
 pub enum Said {
     Core(CoreMessage),
-    Request {
-        number: u64,
-        request: Request,
-    },
-    Answer {
-        number: u64,
-        answer: Answer,
-        /// The shards that hold the catalogue, as far as the sender knows.
-        catalogue: Vec<Place>,
-    },
+    Request(Frame),
+    Response(Frame),
+    /// The sender has no CPU headroom.
+    Overloaded,
 }
 
 /// The way out of a core.
@@ -94,12 +87,12 @@ fn note_rows(watch: &Watch, message: &CoreMessage) {
 
 /// Reports an eventually consistent read that a log replica has answered, or that saw something the member has not
 /// applied.
-pub fn check_read(member: &Local, read: &Result<Option<Rc<[u8]>>, ReadError>, watch: &Watch) {
+pub fn check_read(member: &Local, item: Option<&[u8]>, watch: &Watch) {
     let kind = member.redirect().members.configuration.kind(member.member());
-    if read.is_ok() && kind == Some(MemberKind::Log) {
+    if kind == Some(MemberKind::Log) {
         watch.report(format!("member {} has no content, and answers an eventual read", member.member()));
     }
-    let Ok(Some(image)) = read else { return };
+    let Some(image) = item else { return };
     let slot = ItemView::check(image).expect("a stored item is whole").header().slot;
     if slot > member.applied() {
         let (member, applied) = (member.member(), member.applied());
@@ -118,8 +111,12 @@ impl fmt::Display for Addressed {
             }
             Said::Core(CoreMessage::Group(message)) => InWords(message).fmt(f),
             Said::Core(CoreMessage::Log(word)) => write!(f, "of logs: {word:?}"),
-            Said::Request { request, .. } => write!(f, "request: {request:?}"),
-            Said::Answer { answer, .. } => write!(f, "answer: {answer:?}"),
+            Said::Request(frame) | Said::Response(frame) => {
+                let kind = Kind::from_number(frame.header.kind).expect("all nodes run one version");
+                write!(f, "{kind:?} #{:x}", frame.header.request_id)?;
+                decode::<Refusal>(frame).map_or(Ok(()), |refusal| write!(f, ": {}", refusal.message))
+            }
+            Said::Overloaded => write!(f, "overloaded"),
         }
     }
 }

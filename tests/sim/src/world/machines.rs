@@ -6,9 +6,9 @@ use crate::cluster::{Core, Place};
 use crate::copies::DiskCopy;
 use crate::harm::{Harm, HarmKind};
 use crate::machine::{Birth, Crash};
-use evenkeel_control::metadata::LedGroups;
+use crate::replicas::settings;
+use evenkeel_node_service::NodeState;
 use std::rc::Rc;
-use std::sync::Arc;
 
 /// A machine without its cores.
 pub(super) struct Machine {
@@ -166,7 +166,8 @@ impl<C: Core> World<C> {
         let Machine { clock, wall_ahead_ns, announces, has_rotten_frames, .. } = self.machines[node];
         let salvages = has_rotten_frames && self.harm != Some(Harm { node, kind: HarmKind::Disk });
         let shape = Rc::clone(&self.shape);
-        let led = Arc::new(LedGroups::new(self.random.bits()));
+        let shards = u16::try_from(shape.cores).expect("few cores");
+        let state = NodeState::new(self.random.bits(), shards, &settings(&shape, None));
         for index in self.slots_of(node) {
             self.slots[index].start(&Birth {
                 shape: &shape,
@@ -174,7 +175,7 @@ impl<C: Core> World<C> {
                 incarnations: &incarnations,
                 announces,
                 salvages,
-                led: &led,
+                node: &state,
                 news: self.news,
                 archive: &self.archive,
                 local_ns: clock.local_ns(self.now_ns),

@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_crate_is_named_after_its_directory_but_for_five() {
+    fn every_crate_is_named_after_its_directory_but_for_six() {
         let exceptions = [
             "evenkeel-node",
             "evenkeel-node-service",

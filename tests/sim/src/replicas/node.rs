@@ -1,0 +1,205 @@
+//! Hosts the real service on a simulated core, as `node/server` does on a real one.
+
+use super::metadata::DedicatedServer;
+use super::observers::refusal_code;
+use super::throughput::Throughput;
+use super::transport::{Calls, ShardTransport, open_frame};
+use super::watching::{Addressed, Way};
+use super::{Local, LocalEngine, LocalShard, RETRY};
+use crate::archives::{Archive, CLUSTER};
+use crate::cluster::{Outbox, Shape, Start, Throttle};
+use crate::names::{address, addresses, catalogue_seats, partition_number, place};
+use crate::tables::Feed;
+use evenkeel_control::Nodes;
+use evenkeel_host::Runtime;
+use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+use evenkeel_model::{NodeId, PartitionId, Place};
+use evenkeel_node_service::archive::{self, Attachment, ShardArchive};
+use evenkeel_node_service::{
+    Halt, Identity, Principal, Request, Service, Session, Settings, bootstrap_catalogue,
+};
+use evenkeel_partition::Shard;
+use evenkeel_storage::{Recovery, Uncut};
+use evenkeel_wire::{Frame, FrameHeader, Kind, Message, RefusalCode};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What every shard reports that it may still store.
+const FREE_BYTES: u64 = 32 << 20;
+
+/// A core that has opened its disk.
+pub struct Node {
+    pub service: Rc<Service<MemoryDisk, TestRuntime>>,
+    pub shard: Rc<LocalShard>,
+    pub engine: LocalEngine,
+    pub runtime: TestRuntime,
+    pub outbox: Outbox<Addressed>,
+    pub start: Start<Addressed>,
+    pub calls: Rc<Calls>,
+    /// The dedicated metadata server that runs beside this core, if any.
+    pub dedicated: RefCell<Option<DedicatedServer>>,
+    /// Partitions that were split before the restart, and whose pages are still shared.
+    pub uncut: RefCell<Vec<Uncut>>,
+    /// The feeds whose state this core has requested.
+    pub awaited: RefCell<BTreeSet<PartitionId>>,
+    pub throughput: RefCell<Throughput>,
+}
+
+/// The settings of all nodes. `server` is the node that serves metadata in addition to the dedicated server.
+pub fn settings(shape: &Shape, server: Option<NodeId>) -> Settings {
+    let listed =
+        server.map(|node| address(shape, node)).map(|node| format!("{}:{}", node.host, node.port_base));
+    Settings {
+        // Much shorter than the default, so that it happens.
+        replace_after_seconds: 3,
+        ttl_deletes_per_second: 1_000,
+        // Slow enough for faults to hit a backfill.
+        index_fill_bytes_per_second: 4 * 1024,
+        partition_bytes_max: u64::MAX,
+        reference_bytes_per_second: 4 << 20,
+        throttle: true,
+        partition_units: if let Throttle::Partition(units) = shape.throttle { units } else { 100_000 },
+        metadata: listed.into_iter().chain(["dedicated:7000".to_owned()]).collect(),
+        ..Settings::default()
+    }
+}
+
+/// Connects a core to the object store. In `node/server` one thread does this for all cores.
+fn connect(archive: &Archive, runtime: &TestRuntime) -> archive::Archive {
+    let attachment = Arc::new(Attachment::new(CLUSTER, false, false, || Ok(())));
+    let (attaching, store, clock) =
+        (attachment.clone(), archive.store().with(runtime.clone()), runtime.clone());
+    runtime.spawn(async move { attaching.run(store, clock).await });
+    archive::Archive {
+        cluster: CLUSTER,
+        courier: archive.courier(runtime),
+        every: Duration::from_millis(500),
+        // So little that records have to be read from disk again.
+        kept_bytes: 64 * 1024,
+        fresh_bytes: 16 * 1024,
+        attachment,
+    }
+}
+
+impl Node {
+    /// Opens the shard and starts its service.
+    pub async fn start(
+        start: Start<Addressed>,
+        own: Place,
+        engine: LocalEngine,
+        recovery: Recovery,
+    ) -> Rc<Node> {
+        let (runtime, outbox) = (start.runtime.clone(), start.outbox.clone());
+        let archive = start.archive.as_ref().map(|archive| connect(archive, &runtime));
+        let archive = ShardArchive::new(archive, start.node.settings.clone(), &engine, runtime.clone());
+        let mut config =
+            super::core_config(own, Way { from: own, outbox: outbox.clone(), is_old: start.is_old });
+        config.referee = archive.referee();
+        let shard = Shard::open(engine.clone(), runtime.clone(), config, &recovery);
+        let shard = Rc::new(shard.expect("what was written can be read"));
+        let founders = catalogue_seats(&start.incarnations);
+        let holders = founders.iter().map(|founder| founder.place).collect();
+        let nodes = Rc::new(Nodes::new(addresses(&start.shape, &start.incarnations), holders));
+        let former = start.incarnations[start.place.node].checked_sub(1);
+        let identity = Identity {
+            cluster: CLUSTER,
+            place: own,
+            store: own.node.0.into(),
+            replaces: former.filter(|_| start.announces).map(|former| place(start.place, former).node),
+            nodes: nodes.clone(),
+            founders,
+        };
+        // The cluster is bootstrapped once: a member that was removed must not come back.
+        let is_first = start.life == 1 && former.is_none();
+        while is_first && bootstrap_catalogue(&shard, &identity).await.is_err() {
+            outbox.note("creation refused");
+            runtime.sleep(RETRY).await;
+        }
+        let node = Rc::new_cyclic(|node| {
+            let transport = ShardTransport::new(node.clone(), nodes, false);
+            Node {
+                service: Service::start(
+                    identity,
+                    start.node.clone(),
+                    shard.clone(),
+                    archive,
+                    transport,
+                    runtime.clone(),
+                ),
+                calls: Rc::new(Calls::new(own, runtime.clone(), outbox.clone())),
+                dedicated: RefCell::default(),
+                uncut: RefCell::new(engine.uncut()),
+                awaited: RefCell::default(),
+                throughput: RefCell::default(),
+                shard,
+                engine,
+                runtime,
+                outbox,
+                start,
+            }
+        });
+        node.serve_metadata(true);
+        node.runtime.spawn(Rc::clone(&node).probe_forwarding());
+        if is_first {
+            node.runtime.spawn(Rc::clone(&node).await_table());
+        }
+        node
+    }
+
+    /// Runs the service's background work.
+    pub async fn run(&self) {
+        if let Halt::Rejected(reason) = self.service.run(|| FREE_BYTES, |_| {}).await {
+            self.outbox.watch().report(format!("the cluster rejects {}: {reason}", self.start.place));
+        }
+    }
+
+    /// Passes a request to the service, and its response to the checkers and to `send`.
+    pub fn serve(self: &Rc<Self>, from: Principal, frame: Frame, send: Box<dyn FnOnce(Frame)>) {
+        let is_look_up = from.is_client && frame.header.kind == Kind::LookUps as u16;
+        let (observe, outbox) = (self.observe_arrival(&frame), self.outbox.clone());
+        let respond = move |_: &FrameHeader, response| {
+            let response = open_frame(response);
+            observe.into_iter().for_each(|observe| observe(&response));
+            match refusal_code(&response) {
+                Some(RefusalCode::Forgotten) => outbox.note("forgotten outcome"),
+                Some(RefusalCode::KeyRangeThroughput) => outbox.note("partition throttled"),
+                Some(RefusalCode::TableThroughput) => outbox.note("table throttled"),
+                _ => {}
+            }
+            send(response);
+        };
+        let request = Request { session: Rc::new(Session::established(from)), frame, respond };
+        match &*self.dedicated.borrow() {
+            Some(server) if is_look_up => server.service.serve([request]),
+            _ => self.service.serve([request]),
+        }
+    }
+
+    /// Sends a request to this core's own service.
+    pub async fn request(&self, message: &impl Message) -> Frame {
+        self.service
+            .ask_shard(self.service.identity.place, message)
+            .await
+            .expect("a local request is never lost")
+    }
+
+    /// The replica of a partition on this core, of any generation.
+    pub fn local(&self, id: PartitionId) -> Option<Rc<Local>> {
+        self.shard.partitions().into_iter().find(|partition| partition.row().id == id)
+    }
+
+    /// What partitions here say of their feeds.
+    pub fn feeds(&self) -> Vec<Feed> {
+        let feed = |partition: Rc<Local>| {
+            let report = partition.changelog().feed_report().ok()??;
+            let is_filling = report.sent.iter().any(|(_, _, is_filled)| !is_filled);
+            let is_through = !is_filling && report.sent.iter().all(|(_, upto, _)| *upto >= report.end);
+            let partition = partition_number(partition.row().id);
+            Some(Feed { partition, name: report.feed, is_through, is_filling })
+        };
+        self.shard.partitions().into_iter().filter_map(feed).collect()
+    }
+}

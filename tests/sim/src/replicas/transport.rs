@@ -1,0 +1,218 @@
+//! The service's transport over the simulated network.
+//!
+//! As on a QUIC stream, a request arrives at most once. If it or its response is lost, the call times out, and the next
+//! one begins with a new handshake.
+
+use super::node::Node;
+use super::watching::{Addressed, Said};
+use crate::archives::CLUSTER;
+use crate::cluster::Outbox;
+use crate::names::there;
+use crate::swarm::News;
+use bytes::Bytes;
+use evenkeel_control::{CallError, Nodes, Reply};
+use evenkeel_host::Runtime;
+use evenkeel_host::memory::TestRuntime;
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{ItemView, Place};
+use evenkeel_node_service::Transport;
+use evenkeel_node_service::limits::PEER_CALL_TIMEOUT;
+use evenkeel_node_service::transport::{Encoder, accept_welcome, encoder, hello};
+use evenkeel_wire::message::{BeginWithContent, CompareMaps, CreatePartition, MapPart};
+use evenkeel_wire::{Frame, Kind, decode, frame};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
+use tokio::sync::oneshot;
+
+/// How long an announcement of overload holds.
+const OVERLOAD_NS: u64 = 1_500_000_000;
+
+/// Verifies an encoded frame.
+pub fn open_frame(bytes: Bytes) -> Frame {
+    frame::open(bytes).expect("the simulated network does not corrupt frames")
+}
+
+/// The requests of one core.
+pub struct Calls {
+    own: Place,
+    runtime: TestRuntime,
+    outbox: Outbox<Addressed>,
+    /// By request id.
+    waiting: RefCell<BTreeMap<u64, oneshot::Sender<Frame>>>,
+    /// The ids of the requests that have arrived here. The network duplicates messages; streams do not.
+    received: RefCell<BTreeSet<u64>>,
+    /// When each peer last announced overload.
+    pub overloaded: RefCell<BTreeMap<Place, u64>>,
+}
+
+impl Calls {
+    pub fn new(own: Place, runtime: TestRuntime, outbox: Outbox<Addressed>) -> Calls {
+        let (waiting, received, overloaded) = Default::default();
+        Calls { own, runtime, outbox, waiting, received, overloaded }
+    }
+
+    fn encode(&self, request: Encoder<'_>) -> Frame {
+        open_frame(request(self.runtime.random()))
+    }
+
+    async fn exchange(&self, to: Place, request: Frame) -> Result<Frame, CallError> {
+        let (id, (sender, receiver)) = (request.header.request_id, oneshot::channel());
+        self.waiting.borrow_mut().insert(id, sender);
+        self.send(to, Said::Request(request));
+        let response = self.runtime.within(PEER_CALL_TIMEOUT, receiver).await;
+        self.waiting.borrow_mut().remove(&id);
+        response
+            .and_then(Result::ok)
+            .ok_or_else(|| CallError::Unreachable { place: to, reason: "timeout".to_owned() })
+    }
+
+    /// Whether a request arrives for the first time.
+    pub fn is_new(&self, request: &Frame) -> bool {
+        self.received.borrow_mut().insert(request.header.request_id)
+    }
+
+    /// Delivers a response, unless its call has ended.
+    pub fn complete(&self, response: Frame) {
+        let waiting = self.waiting.borrow_mut().remove(&response.header.request_id);
+        let _ = waiting.map(|waiting| waiting.send(response));
+    }
+
+    pub fn send(&self, to: Place, said: Said) {
+        self.outbox.send(there(to), Addressed { from: self.own, to, said });
+    }
+}
+
+/// The connections of a shard, or of the dedicated metadata server beside it.
+pub struct ShardTransport {
+    node: Weak<Node>,
+    nodes: Rc<Nodes>,
+    is_dedicated: bool,
+    connected: RefCell<BTreeSet<Place>>,
+}
+
+impl ShardTransport {
+    pub fn new(node: Weak<Node>, nodes: Rc<Nodes>, is_dedicated: bool) -> Rc<ShardTransport> {
+        Rc::new(ShardTransport { node, nodes, is_dedicated, connected: RefCell::default() })
+    }
+
+    fn node(&self) -> Rc<Node> {
+        self.node.upgrade().expect("a core outlives its tasks")
+    }
+
+    /// Some runs block one of the two sources of route updates, so that the other one has to suffice.
+    fn is_blocked(&self, request: &Frame) -> bool {
+        match self.node().start.news {
+            News::All => false,
+            News::Told => decode::<CompareMaps>(request)
+                .is_ok_and(|asked| CompareMaps::from(asked).part == MapPart::Words),
+            News::Compared => self.is_dedicated && request.header.kind == Kind::AskLed as u16,
+        }
+    }
+
+    /// An older release that leads the catalogue would create a restored partition empty. That must be rejected.
+    async fn create_as_older_release(&self, to: Place, request: &Frame) {
+        let Ok(begin) = decode::<BeginWithContent>(request) else { return };
+        let row = ItemView::check(&begin.row).expect("a stored item is valid").to_attributes();
+        let row = PartitionRow::from_attributes(&row).expect("the control plane writes valid rows");
+        let (member, kind, store) = (row.founders[0].member, row.founders[0].kind, begin.store.into());
+        let create = CreatePartition {
+            partition: row.id,
+            generation: row.generation,
+            member,
+            kind,
+            store,
+            row: &begin.row,
+        };
+        let _ = self.request(to, &encoder(&create)).await;
+    }
+}
+
+impl Transport for ShardTransport {
+    fn request<'a>(&'a self, to: Place, request: Encoder<'a>) -> Reply<'a, Frame> {
+        Box::pin(async move {
+            let node = self.node();
+            let request = node.calls.encode(request);
+            if self.is_blocked(&request) {
+                return Err(CallError::Unreachable { place: to, reason: "blocked in this run".to_owned() });
+            }
+            node.observe_request(&request);
+            if !self.connected.borrow().contains(&to) {
+                self.handshake(to).await?;
+            }
+            self.create_as_older_release(to, &request).await;
+            let response = node.calls.exchange(to, request.clone()).await;
+            match &response {
+                Ok(response) => node.observe_response(&request, response, self.is_dedicated),
+                Err(_) => drop(self.connected.borrow_mut().remove(&to)),
+            }
+            response
+        })
+    }
+
+    fn handshake(&self, to: Place) -> Reply<'_, ()> {
+        Box::pin(async move {
+            let node = self.node();
+            self.nodes.address(to).ok_or(CallError::Unknown { place: to })?;
+            let request = node.calls.encode(&encoder(&hello(CLUSTER, node.start.node.incarnation)));
+            let welcome = node.calls.exchange(to, request).await?;
+            accept_welcome(&welcome, to, &self.nodes).expect("all nodes run one version in one cluster");
+            self.connected.borrow_mut().insert(to);
+            Ok(())
+        })
+    }
+
+    fn failure(&self, _: Place) -> Option<String> {
+        None
+    }
+
+    fn announce_overload(&self) {
+        let node = self.node();
+        let groups = node.shard.partitions().into_iter();
+        let peers: BTreeSet<Place> = groups.flat_map(|group| group.redirect().members.places).collect();
+        peers
+            .into_iter()
+            .filter(|to| *to != node.calls.own)
+            .for_each(|to| node.calls.send(to, Said::Overloaded));
+    }
+
+    fn overloaded_peers(&self) -> Vec<Place> {
+        let node = self.node();
+        let mut overloaded = node.calls.overloaded.borrow_mut();
+        overloaded.retain(|_, since_ns| node.runtime.now_ns() < *since_ns + OVERLOAD_NS);
+        overloaded.keys().copied().collect()
+    }
+
+    /// Simulated nodes write the latest version from the start.
+    fn announce_log_version(&self, _: u16) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::Outgoing;
+    use evenkeel_host::memory::MemoryDisk;
+    use evenkeel_model::{NodeId, ShardId};
+
+    #[test]
+    fn a_lost_request_times_out_and_a_duplicate_is_delivered_once() {
+        let place = |node| Place { node: NodeId(node), shard: ShardId(0) };
+        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let outbox = Outbox::new(Default::default(), Default::default());
+        let calls = Rc::new(Calls::new(place(1), runtime.clone(), outbox.clone()));
+        let call =
+            || runtime.block_on(&disk, calls.exchange(place(2), calls.encode(&encoder(&hello(CLUSTER, 1)))));
+        assert!(matches!(call(), Err(CallError::Unreachable { .. })));
+
+        let echo = Rc::clone(&calls);
+        runtime.spawn(async move {
+            for sent in outbox.take() {
+                let Outgoing::Message { message, .. } = sent else { panic!("there is no client") };
+                let Said::Request(request) = message.said else { panic!("{message} is no request") };
+                assert!(echo.is_new(&request) && !echo.is_new(&request));
+                echo.complete(request);
+            }
+        });
+        assert!(call().is_ok());
+    }
+}
