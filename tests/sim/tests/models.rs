@@ -189,3 +189,17 @@ fn a_sweep_names_what_failed_last_and_what_never_happened() {
     let right = sweep::<Model>(0..1, 1, &Plan::default());
     assert!(right.failure.is_none() && !right.is_good(), "a model swaps no members");
 }
+
+#[test]
+fn mutants_in_the_retries_of_writes_are_found() {
+    use evenkeel_caller::mistakes::{LOST_WRITE_REPORTED_FAILED, RESENT_AS_NEW};
+    for (_, violation) in [found(&[RESENT_AS_NEW]), found(&[LOST_WRITE_REPORTED_FAILED])] {
+        assert!(matches!(violation, Violation::NotLinearizable(_) | Violation::Unchosen(_)), "{violation}");
+    }
+}
+
+#[test]
+fn a_skipped_look_up_is_found() {
+    let (_, violation) = found(&[evenkeel_caller::mistakes::HIT_NOT_ASKED]);
+    assert!(matches!(&violation, Violation::Wrong(what) if what.contains("0 look-ups")), "{violation}");
+}

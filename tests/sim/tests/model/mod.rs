@@ -355,12 +355,12 @@ impl Model {
         }
         let before =
             content.and_then(|content| content.images.get(&call.key)).copied().unwrap_or(Image::Absent);
+        if !call.condition_holds(before) {
+            return Some((None, Outcome::ConditionFailed { found: Some(before) }));
+        }
         let (image, returned) = match call.request {
             Request::Put { value } => (Image::Value(value), Some(before)),
             Request::Delete => (Image::Absent, None),
-            _ if !call.condition_holds(before) => {
-                return Some((None, Outcome::ConditionFailed { found: Some(before) }));
-            }
             Request::Increment { by } => {
                 let number = if let Image::Value(value) = before { value } else { 0 };
                 (Image::Value(number + by), Some(Image::Value(number + by)))
