@@ -22,6 +22,7 @@ mod loss;
 mod marked;
 mod memo;
 mod middle;
+pub mod offline;
 mod open;
 mod quarantine;
 mod read_back;

@@ -98,15 +98,7 @@ pub async fn inspect<D: Disk, R: Runtime>(
         faults: Vec::new(),
     };
     let Some(superblock) = look_at_superblock(&disk, &mut found).await? else { return Ok(found) };
-    let config = PagesConfig {
-        cluster: superblock.cluster,
-        node: superblock.node,
-        shard: ShardId(superblock.shard as u16),
-        first_bytes: STEP_BYTES,
-        step_bytes: STEP_BYTES,
-        bytes_max: BYTES_MAX,
-        cache_bytes: CACHE_BYTES,
-    };
+    let config = pages_config(&superblock);
     let (pages, opened) = match Pages::open(disk.clone(), runtime.clone(), config).await {
         Ok(opened) => opened,
         Err(fault) => return fault_or_failure(found, fault),
@@ -148,6 +140,19 @@ pub async fn inspect<D: Disk, R: Runtime>(
     Ok(found)
 }
 
+/// The configuration with which a page file is opened for reading.
+pub(super) fn pages_config(superblock: &Superblock) -> PagesConfig {
+    PagesConfig {
+        cluster: superblock.cluster,
+        node: superblock.node,
+        shard: ShardId(superblock.shard as u16),
+        first_bytes: STEP_BYTES,
+        step_bytes: STEP_BYTES,
+        bytes_max: BYTES_MAX,
+        cache_bytes: CACHE_BYTES,
+    }
+}
+
 /// A fault of the files ends the inspection and is reported in it; a failure of the device goes to the
 /// caller.
 fn fault_or_failure(mut found: Inspection, fault: OpenError) -> Result<Inspection, OpenError> {
@@ -159,7 +164,7 @@ fn fault_or_failure(mut found: Inspection, fault: OpenError) -> Result<Inspectio
 }
 
 /// Length of a segment: all are as long as the first one.
-async fn segment_bytes<D: Disk>(disk: &D) -> Result<u64, OpenError> {
+pub(super) async fn segment_bytes<D: Disk>(disk: &D) -> Result<u64, OpenError> {
     let files = disk.files().await?;
     Ok(files
         .iter()

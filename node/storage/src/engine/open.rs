@@ -123,7 +123,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 }
 
 /// A partition of the inventory, with its owner's state. If that cannot be read, the partition is damaged.
-async fn checkpointed<D: Disk, R: Runtime>(
+pub(super) async fn checkpointed<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     checkpoint: InventoryRow,
     partitions: &mut Partitions,

@@ -31,7 +31,7 @@ pub(crate) use ahead::Ahead;
 pub(crate) use load::{LoadFault, load};
 pub(crate) use merge::merge;
 pub(crate) use middle::{middle, weigh};
-pub(crate) use read::{Leaf, Wanted, first_leaf, get, release};
+pub(crate) use read::{Leaf, Wanted, first_leaf, get, leaf_from, release};
 pub(crate) use split::cut;
 
 use crate::{

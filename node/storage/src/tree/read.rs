@@ -168,6 +168,28 @@ pub(crate) async fn first_leaf<D: Disk, R: Runtime>(
     Ok(Leaf { lower, upper: at.upper, items })
 }
 
+/// The items of one leaf from `lower` on, and the leaf's upper bound. If a page is unreadable, the bound is that page's, so
+/// the caller can continue after it.
+pub(crate) async fn leaf_from<D: Disk, R: Runtime>(
+    pages: &Pages<D, R>,
+    root: &RootReference,
+    lower: &[u8],
+) -> (Result<Vec<KeyAndImage>, TreeError>, Option<Vec<u8>>) {
+    let wanted = Wanted { lower, upper: None, reverse: false, items: 0, bytes: 0 };
+    let mut at = Subtree::of_root(root);
+    let items = async {
+        while at.level > 0 {
+            let page = inner_page(pages, at.child.page).await?;
+            wanted.enter(&mut at, &page.view()?);
+        }
+        let page = leaf_page(pages, at.child.page).await?;
+        let view = page.view()?;
+        let items = wanted.items(&view).map(|index| view.item(index));
+        Ok(items.map(|(prefix, rest, image)| ([prefix, rest].concat().into(), image.into())).collect())
+    };
+    (items.await, at.upper)
+}
+
 /// Announces the leaves below the next inner page before the others are used up. A page that cannot be read is left to
 /// whoever needs its leaves.
 async fn look_beyond<D: Disk, R: Runtime>(
