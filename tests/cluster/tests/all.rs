@@ -13,6 +13,7 @@ mod configured;
 mod console;
 mod damage;
 mod damaged_log;
+mod disaster_recovery;
 mod examples;
 mod http_cases;
 mod http_slice;

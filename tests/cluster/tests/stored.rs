@@ -7,6 +7,7 @@
 
 mod features;
 mod orders;
+mod recovery;
 mod stuck;
 
 use base64::Engine as _;

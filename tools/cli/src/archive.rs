@@ -22,7 +22,7 @@ use std::path::PathBuf;
 pub use backups::{StoredBackup, list_all};
 pub use catalogue::Catalogue;
 pub use moment::{exact as exact_moment, parse as parse_moment, shown as shown_moment};
-pub use place::{Archive, PlaceArguments, RetryingStore, open_store, section_of};
+pub use place::{Archive, PlaceArguments, RetryingStore, open_store, optional_section_of, section_of};
 
 /// Arguments of `evenkeel archive`.
 #[derive(Args, Clone, Debug)]

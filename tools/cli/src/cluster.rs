@@ -46,6 +46,11 @@ pub enum ClusterError {
 }
 
 impl ClusterArguments {
+    /// The cluster of this client configuration.
+    pub fn new(cluster: PathBuf, output: Output) -> ClusterArguments {
+        ClusterArguments { cluster, output }
+    }
+
     /// The client configuration.
     pub fn file(&self) -> &Path {
         &self.cluster

@@ -51,6 +51,9 @@ pub enum DataError {
     /// The cluster could not be asked, or said no; or the result cannot be printed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
+    /// A stopped node's directory cannot be exported.
+    #[error(transparent)]
+    Offline(#[from] crate::recover::RecoverError),
     /// The text is no item of the table.
     #[error("invalid item for table {table}: {reason}")]
     Item {

@@ -7,7 +7,6 @@ mod disk;
 
 use crate::output::{self, Output, PrintError};
 use clap::Args;
-use disk::ReadOnlyDisk;
 use evenkeel_host::BLOCK_BYTES;
 use evenkeel_storage::OpenError;
 use evenkeel_storage::engine::inspect::{Inspection, Progress, inspect};
@@ -17,7 +16,7 @@ use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-pub use disk::LocalRuntime;
+pub use disk::{LocalRuntime, ReadOnlyDisk};
 
 const LOCK: &str = "LOCK";
 const SHARD_PREFIX: &str = "shard-";
@@ -154,11 +153,11 @@ fn look(shard: &Path, verify: bool) -> Result<Inspection, InspectError> {
 }
 
 /// Keeps nodes from starting on the shard, and finds out whether one runs on it.
-fn lock(shard: &Path) -> Result<File, InspectError> {
+pub(crate) fn lock(shard: &Path) -> Result<File, InspectError> {
     let path = shard.join(LOCK);
     let failed = |source| InspectError::File { path: path.clone(), source };
     let file = File::open(&path).map_err(failed)?;
-    match file.try_lock() {
+    match file.try_lock_shared() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(InspectError::InUse(shard.to_owned())),
         Err(TryLockError::Error(source)) => Err(failed(source)),

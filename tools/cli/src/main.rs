@@ -32,6 +32,7 @@ mod node;
 mod nodes;
 mod output;
 mod partition;
+mod recover;
 mod reload;
 mod restore;
 mod rollout;
@@ -140,6 +141,13 @@ enum Command {
     Archive(archive::ArchiveArguments),
     /// Restore a table to a point in time, a backup, or a lost cluster.
     Restore(restore::RestoreArguments),
+    /// Rebuild a cluster that has lost its quorum for good, from the disks of its surviving nodes.
+    ///
+    /// Stop the survivors first. With only --data, this prints a plan with what may be lost. Then start a new cluster with
+    /// the old users.key (one machine is enough), and add --into: after a confirmation, tables, indexes, settings and users
+    /// are copied there. The survivors' directories are never changed, and an interrupted run resumes when it is repeated.
+    /// The runbook is docs/disaster-recovery.md.
+    Recover(recover::RecoverArguments),
     /// Benchmark a cluster, any DynamoDB endpoint, or this machine.
     Bench(evenkeel_bench::BenchArguments),
     /// Print a shell completion script. The Debian package installs it.
@@ -175,6 +183,7 @@ fn main() -> ExitCode {
         Command::Import(arguments) => import::run(arguments).map_err(Into::into),
         Command::Archive(arguments) => archive::run(&arguments).map_err(Into::into),
         Command::Restore(arguments) => restore::run(&arguments).map_err(Into::into),
+        Command::Recover(arguments) => recover::run(&arguments).map_err(Into::into),
         Command::Bench(arguments) => evenkeel_bench::run(arguments, VERSION).map_err(Into::into),
         Command::Completions(arguments) => completions::run(&arguments).map_err(Into::into),
         Command::Manual(arguments) => manual::run(&arguments).map_err(Into::into),

@@ -4,6 +4,7 @@ mod backup;
 mod lost;
 mod point;
 mod target;
+mod users;
 
 use crate::archive::{ArchiveError, exact_moment, parse_moment, shown_moment};
 use crate::cluster::{ClusterArguments, ClusterError};
@@ -22,6 +23,10 @@ use lost::ClusterRestore;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+
+pub use lost::lacks;
+pub use target::TargetArguments;
+pub use users::{UserArguments, restore_user};
 
 const NS_PER_MS: u64 = 1_000_000;
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
@@ -216,7 +221,7 @@ fn order(row: &TableRow, is_copy: bool, time: Timestamp, parts: Vec<Part>) -> Re
 }
 
 /// What makes a table like another one before it has anything to do but keep items.
-fn like(row: &TableRow, is_copy: bool) -> (CreateTable, SettingsChange) {
+pub fn like(row: &TableRow, is_copy: bool) -> (CreateTable, SettingsChange) {
     let table = CreateTable {
         name: row.name.clone(),
         schema: row.schema.clone(),
@@ -233,7 +238,7 @@ fn like(row: &TableRow, is_copy: bool) -> (CreateTable, SettingsChange) {
 }
 
 /// What a table has to do besides keeping items, without indexes that were being deleted.
-fn kept_duties(row: &TableRow) -> Duties {
+pub fn kept_duties(row: &TableRow) -> Duties {
     let mut duties = row.duties.clone();
     duties.global.retain(|index| index.status != IndexStatus::Deleting);
     duties

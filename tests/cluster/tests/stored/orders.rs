@@ -22,7 +22,12 @@ async fn what_564a2dec_left_when_it_was_killed_opens_whole() {
 async fn indexes_settings_and_the_backup_of_564a2dec_still_work() {
     let directory = data_directory();
     let dev = Dev::start(&unpack(stored(COMMIT, KILLED), directory.path()));
-    let http = &mut dev.http().await;
+    check_features(&mut dev.http().await).await;
+    assert_eq!(dev.stop().status.code(), Some(0));
+}
+
+/// Checks the table's indexes, settings and backup, and deletes 20 items.
+pub(super) async fn check_features(http: &mut Http) {
     let orders = orders();
     assert_eq!(orders.len(), 1000);
     check_indexes(http, &orders).await;
@@ -52,7 +57,6 @@ async fn indexes_settings_and_the_backup_of_564a2dec_still_work() {
     let is_active = |answer: &Value| answer["Table"]["TableStatus"] == "ACTIVE";
     ask_until(http, "DescribeTable", &json!({ "TableName": "restored" }), is_active).await;
     assert_same(&items_of(http, "restored", TABLE).await, &lines(&orders[..600]), "in the backup");
-    assert_eq!(dev.stop().status.code(), Some(0));
 }
 
 #[tokio::test]

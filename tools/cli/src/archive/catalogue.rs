@@ -49,7 +49,8 @@ impl Catalogue {
         rows
     }
 
-    fn add(&mut self, item: &Item) -> Result<(), RowError> {
+    /// Adds an item of the catalogue's partition.
+    pub fn add(&mut self, item: &Item) -> Result<(), RowError> {
         let has = |prefix: Vec<u8>| item.key.starts_with(&prefix);
         if has(tables_prefix()) {
             self.tables.push(row(item, TableRow::from_attributes)?);

@@ -103,15 +103,12 @@ impl PlaceArguments {
             },
             None => section_of(&self.config)?,
         };
-        let store = open_store(&section)?;
         let clusters = match self.from {
             Some(cluster) => vec![cluster],
-            None => clusters(&store).await?,
+            None => clusters(&open_store(&section)?).await?,
         };
         let cluster = *clusters.first().ok_or_else(|| ArchiveError::Empty(section.url.clone()))?;
-        let directory = TempDir::new()?;
-        let scratch = Store::directory(directory.path())?;
-        Ok((Archive { store, section, cluster, scratch, _directory: directory }, clusters))
+        Ok((Archive::open(section, cluster)?, clusters))
     }
 }
 
@@ -129,12 +126,20 @@ pub fn open_store(section: &StoreSection) -> Result<RetryingStore, ArchiveError>
 /// # Errors
 /// The file is unreadable, or names none.
 pub fn section_of(path: &Path) -> Result<StoreSection, ArchiveError> {
+    let reason = "missing section [archive]".to_owned();
+    optional_section_of(path)?.ok_or(ArchiveError::Config { path: path.to_owned(), reason })
+}
+
+/// The same for a file that need not name a store.
+pub fn optional_section_of(path: &Path) -> Result<Option<StoreSection>, ArchiveError> {
     let fault = |reason: String| ArchiveError::Config { path: path.to_owned(), reason };
     let text = std::fs::read_to_string(path).map_err(|error| fault(error.to_string()))?;
     let file: ConfigFile = toml::from_str(&text).map_err(|error| fault(error.to_string()))?;
-    let section = file.archive.ok_or_else(|| fault("missing section [archive]".to_owned()))?;
-    let ArchiveSection { url, options, instance_credentials } = section;
-    Ok(StoreSection { url, options, instance_credentials })
+    Ok(file.archive.map(|ArchiveSection { url, options, instance_credentials }| StoreSection {
+        url,
+        options,
+        instance_credentials,
+    }))
 }
 
 /// The clusters that have an archive in a store.
@@ -161,6 +166,13 @@ fn only(clusters: Vec<ClusterId>, url: &str) -> Result<ClusterId, ArchiveError> 
 }
 
 impl Archive {
+    /// Opens the archive of a known cluster, without a request to the store.
+    pub fn open(section: StoreSection, cluster: ClusterId) -> Result<Archive, ArchiveError> {
+        let (store, directory) = (open_store(&section)?, TempDir::new()?);
+        let scratch = Store::directory(directory.path())?;
+        Ok(Archive { store, section, cluster, scratch, _directory: directory })
+    }
+
     /// Rebuilds what is wanted; `take` gets the items.
     ///
     /// # Errors

@@ -9,10 +9,12 @@ use super::shown::write_json;
 use super::{DataError, ask};
 use crate::cluster::ClusterArguments;
 use crate::output::{Output, print, print_json, print_part, tell};
+use crate::recover::{self, Plan, Survivors};
 use clap::Args;
 use evenkeel_client::limits::RANGE_BYTES_MAX;
 use evenkeel_client::{Client, Consistency, ItemPage, RangeRequest};
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::item::stored_item_bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use folder::Folder;
@@ -26,6 +28,7 @@ use std::time::{Duration, Instant};
 /// How long the cluster may give no page before the export is given up; an election takes less.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// Arguments of `evenkeel export`.
 #[derive(Args, Clone, Debug)]
@@ -39,16 +42,33 @@ pub struct ExportArguments {
     /// Write a folder instead, with data and manifests as DynamoDB exports them to S3.
     #[arg(long, value_name = "FOLDER", conflicts_with = "file")]
     dynamodb: Option<PathBuf>,
+    /// Read the data directory of a stopped node instead of a running cluster. Repeat for several nodes.
+    #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
+    data: Vec<PathBuf>,
+    /// With --data: export what is readable, although partitions are missing or damaged.
+    #[arg(long, requires = "data")]
+    accept_loss: bool,
     #[command(flatten)]
     cluster: ClusterArguments,
 }
 
-/// What was exported.
-#[derive(Default)]
-struct Exported {
+/// An export in progress.
+struct Export {
+    sink: Sink,
+    /// JSON lines that are not written yet.
+    lines: Vec<u8>,
+    /// Whether the reader of standard output has gone.
+    is_closed: bool,
     items: u64,
-    /// By DynamoDB's sizes of items.
-    bytes: u64,
+    /// Counts bytes, by DynamoDB's item sizes.
+    bar: ProgressBar,
+    began: Instant,
+}
+
+enum Sink {
+    Stdout,
+    File(Box<NewFile>),
+    Folder(Box<Folder>),
 }
 
 /// Exports the table.
@@ -56,68 +76,16 @@ struct Exported {
 /// # Errors
 /// See [`DataError`]; there is no file then, unless there was one before.
 pub fn run(arguments: &ExportArguments) -> Result<(), DataError> {
-    let began = Instant::now();
-    ask(&arguments.cluster, async |client| {
-        let table = client.table(&arguments.table).await?;
-        if arguments.dynamodb.is_none() && arguments.file == Path::new("-") {
-            let show = |page: &ItemPage| -> Result<bool, DataError> {
-                let lines = lines(page)?;
-                Ok(print_part(std::str::from_utf8(&lines).expect("JSON is UTF-8"))?)
-            };
-            return read(client, &table, &ProgressBar::hidden(), show).await.map(drop);
-        }
-        let style = ProgressStyle::with_template("{bar:40} {bytes}/{total_bytes} eta {eta}");
-        // Shown on a terminal only.
-        let bar = ProgressBar::new(client.table_counts(&table).await?.1);
-        let bar = bar.with_style(style.expect("the template is right"));
-        let (exported, place) = match &arguments.dynamodb {
-            Some(folder) => {
-                let mut folder = Folder::begin(folder, &table)?;
-                let add =
-                    |page: &ItemPage| page.rows().try_for_each(|(_, item)| folder.add(item)).map(|()| true);
-                let exported = read(client, &table, &bar, add).await?;
-                (exported, Some(folder.finish()?))
-            }
-            None => {
-                let mut file = NewFile::create(&arguments.file)?;
-                let write = |page: &ItemPage| file.write(&lines(page)?).map(|()| true);
-                let exported = read(client, &table, &bar, write).await?;
-                file.finish()?;
-                (exported, None)
-            }
-        };
-        bar.finish_and_clear();
-        if let Some(place) = place {
-            tell(format_args!("the export is in {}", place.display()));
-        }
-        let Exported { items, bytes } = exported;
-        let seconds = began.elapsed().as_secs_f64();
-        match arguments.cluster.output {
-            Output::Table => print(&format!("exported {items} items, {bytes} bytes, {seconds:.1} s\n"))?,
-            Output::Json => print_json(&json!({ "items": items, "bytes": bytes, "seconds": seconds }))?,
-        }
-        Ok(())
-    })
-}
-
-/// The items of a page, a line each.
-fn lines(page: &ItemPage) -> Result<Vec<u8>, DataError> {
-    let mut lines = Vec::new();
-    for (_, item) in page.rows() {
-        lines.extend_from_slice(b"{\"Item\":");
-        write_json(&mut lines, item)?;
-        lines.extend_from_slice(b"}\n");
+    if !arguments.data.is_empty() {
+        return recover::block_on(Box::pin(export_offline(arguments)))?;
     }
-    Ok(lines)
+    ask(&arguments.cluster, async |client| export_online(arguments, client).await)
 }
 
-/// Reads a table to its end, or until nobody takes its pages any more.
-async fn read(
-    client: &Client,
-    table: &TableRow,
-    bar: &ProgressBar,
-    mut take: impl FnMut(&ItemPage) -> Result<bool, DataError>,
-) -> Result<Exported, DataError> {
+async fn export_online(arguments: &ExportArguments, client: &Client) -> Result<(), DataError> {
+    let table = client.table(&arguments.table).await?;
+    let bytes = if arguments.is_to_stdout() { 0 } else { client.table_counts(&table).await?.1 };
+    let mut export = Export::begin(arguments, &table, bytes)?;
     let mut rest = RangeRequest {
         lower: Vec::new(),
         upper: None,
@@ -127,17 +95,93 @@ async fn read(
         bytes_max: RANGE_BYTES_MAX,
         filter: None,
     };
-    let mut exported = Exported::default();
     loop {
-        let page = read_page(client, table, &rest).await?;
-        exported.items += page.len() as u64;
-        exported.bytes += page.scanned_bytes();
-        bar.set_position(exported.bytes);
-        let is_taken = take(&page)?;
-        match page.last_key().filter(|_| page.more && is_taken) {
+        let page = read_page(client, &table, &rest).await?;
+        page.rows().try_for_each(|(_, item)| export.add(item))?;
+        match page.last_key().filter(|_| page.more && !export.is_closed) {
             Some(last) => rest.lower = [last, &[0]].concat(),
-            None => return Ok(exported),
+            None => return export.finish(arguments.cluster.output),
         }
+    }
+}
+
+/// Exports the items that `evenkeel recover` would copy.
+async fn export_offline(arguments: &ExportArguments) -> Result<(), DataError> {
+    let plan = Plan::build(Survivors::open(&arguments.data).await?, None, arguments.accept_loss).await?;
+    let table = plan.table(&arguments.table)?;
+    table.losses().into_iter().try_for_each(|loss| plan.scanner.report_loss(loss))?;
+    for transaction in &plan.transactions {
+        if transaction.items.iter().any(|(name, _)| *name == arguments.table) {
+            tell(format_args!("open transaction {transaction}"));
+        }
+    }
+    let mut export = Export::begin(arguments, &table.row, table.counts().bytes)?;
+    for range in &table.ranges {
+        if !export.is_closed {
+            plan.scanner.items(range, async |_, item| export.add(item)).await?;
+        }
+    }
+    export.finish(arguments.cluster.output)
+}
+
+impl ExportArguments {
+    fn is_to_stdout(&self) -> bool {
+        self.dynamodb.is_none() && self.file == Path::new("-")
+    }
+}
+
+impl Export {
+    fn begin(arguments: &ExportArguments, table: &TableRow, bytes: u64) -> Result<Export, DataError> {
+        let style = ProgressStyle::with_template("{bar:40} {bytes}/{total_bytes} eta {eta}");
+        // Shown on a terminal only.
+        let bar = ProgressBar::new(bytes).with_style(style.expect("the template is right"));
+        let (sink, bar) = match &arguments.dynamodb {
+            Some(folder) => (Sink::Folder(Box::new(Folder::begin(folder, table)?)), bar),
+            None if arguments.is_to_stdout() => (Sink::Stdout, ProgressBar::hidden()),
+            None => (Sink::File(Box::new(NewFile::create(&arguments.file)?)), bar),
+        };
+        Ok(Export { sink, lines: Vec::new(), is_closed: false, items: 0, bar, began: Instant::now() })
+    }
+
+    fn add(&mut self, item: &[u8]) -> Result<(), DataError> {
+        self.items += 1;
+        self.bar.inc(stored_item_bytes(item));
+        if let Sink::Folder(folder) = &mut self.sink {
+            return folder.add(item);
+        }
+        self.lines.extend_from_slice(b"{\"Item\":");
+        write_json(&mut self.lines, item)?;
+        self.lines.extend_from_slice(b"}\n");
+        if self.lines.len() < BUFFER_BYTES { Ok(()) } else { self.flush() }
+    }
+
+    fn flush(&mut self) -> Result<(), DataError> {
+        match &mut self.sink {
+            Sink::Stdout => {
+                self.is_closed |= !print_part(std::str::from_utf8(&self.lines).expect("JSON is UTF-8"))?
+            }
+            Sink::File(file) => file.write(&self.lines)?,
+            Sink::Folder(_) => {}
+        }
+        self.lines.clear();
+        Ok(())
+    }
+
+    fn finish(mut self, output: Output) -> Result<(), DataError> {
+        self.flush()?;
+        let (items, bytes) = (self.items, self.bar.position());
+        self.bar.finish_and_clear();
+        match self.sink {
+            Sink::Stdout => return Ok(()),
+            Sink::File(file) => file.finish()?,
+            Sink::Folder(folder) => tell(format_args!("the export is in {}", folder.finish()?.display())),
+        }
+        let seconds = self.began.elapsed().as_secs_f64();
+        match output {
+            Output::Table => print(&format!("exported {items} items, {bytes} bytes, {seconds:.1} s\n"))?,
+            Output::Json => print_json(&json!({ "items": items, "bytes": bytes, "seconds": seconds }))?,
+        }
+        Ok(())
     }
 }
 

@@ -5,28 +5,22 @@
 
 use super::point::{RestorePoint, check_resolved, gap_at};
 use super::target::{Target, TargetArguments};
+use super::users::{UserArguments, restore_user};
 use super::{NS_PER_MS, RestoreError, kept_duties, like, order, until_active};
 use crate::archive::{
     Archive, ArchiveError, Catalogue, PlaceArguments, exact_moment, parse_moment, shown_moment,
 };
 use crate::cluster::ClusterArguments;
 use crate::output::{Output, print, print_json, tell};
-use crate::user::{UserError, is_key_of, read_key_file};
 use clap::Args;
 use evenkeel_archive::names::{Folder, parent_in};
 use evenkeel_archive::{Lacking, RebuildError, Until, Wanted, Watermarks, heirs, plan};
-use evenkeel_client::{
-    Client, DutiesChange, Error, ExpiryChange, NewAccessKey, RecoveryChange, StreamChange, TableChange,
-    UserAction, UserSettings,
-};
+use evenkeel_client::{Client, DutiesChange, Error, ExpiryChange, RecoveryChange, StreamChange, TableChange};
 use evenkeel_host::Objects;
-use evenkeel_model::catalogue::{
-    Duties, PartitionRow, SettingsChange, TableRow, TableStatus, UserRow, is_hidden,
-};
+use evenkeel_model::catalogue::{Duties, PartitionRow, SettingsChange, TableRow, TableStatus, is_hidden};
 use evenkeel_model::{Generation, Part, PartitionId, Source, TableId, Timestamp};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
 /// Arguments of `evenkeel restore cluster`.
 #[derive(Args, Clone, Debug)]
@@ -40,12 +34,8 @@ pub struct ClusterRestore {
     /// Include writes after the latest complete time. Partitions then end at different times, with parts of transactions.
     #[arg(long)]
     salvage: bool,
-    /// Restore no users, for example because the lost cluster's key file is lost too.
-    #[arg(long)]
-    without_users: bool,
-    /// The key file of the new cluster's routers, if the client configuration names none.
-    #[arg(long, value_name = "FILE")]
-    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    users: UserArguments,
     #[command(flatten)]
     target: TargetArguments,
     #[command(flatten)]
@@ -102,7 +92,7 @@ impl Rest {
 
 /// What a table lacks of the stream and the expiry that it had, if anything. They come together: who has one of them has
 /// had both.
-fn lacks(now: &Duties, then: &Duties) -> Option<DutiesChange> {
+pub fn lacks(now: &Duties, then: &Duties) -> Option<DutiesChange> {
     if now.stream.is_some() || now.expiry.is_some() {
         return None;
     }
@@ -177,32 +167,6 @@ impl ClusterRestore {
         Ok(Snapshot { catalogue, time: self.at.or(Some(point.time)), point: Some(point), deleted })
     }
 
-    /// The users of the lost cluster that the new one lacks. Their secrets must open with the new cluster's key file.
-    async fn users_due(&self, client: &Client, catalogue: &Catalogue) -> Result<Vec<UserRow>, RestoreError> {
-        if self.table.is_some() || self.without_users {
-            return Ok(Vec::new());
-        }
-        let present = client.users().await?;
-        let names: BTreeSet<&String> = present.iter().map(|user| &user.name).collect();
-        let due: Vec<UserRow> =
-            catalogue.users.iter().filter(|user| !names.contains(&user.name)).cloned().collect();
-        if due.is_empty() {
-            return Ok(due);
-        }
-        match read_key_file(self.key_file.as_deref(), self.cluster.file()) {
-            Ok((file, key)) if !is_key_of(&key, &catalogue.users) => {
-                return Err(RestoreError::WrongKeyFile(file));
-            }
-            Ok((file, key)) if !is_key_of(&key, &present) => return Err(UserError::WrongKeyFile(file).into()),
-            Ok(_) => {}
-            Err(error @ UserError::NoKeyFile(_)) => {
-                tell(format_args!("warning: secrets are not checked: {error}"))
-            }
-            Err(error) => return Err(error.into()),
-        }
-        Ok(due)
-    }
-
     pub(super) async fn run(&self, client: &Client) -> Result<(), RestoreError> {
         let archive = self.place.open_other(self.cluster.id()?).await?;
         let snapshot = self.snapshot(&archive).await?;
@@ -212,7 +176,10 @@ impl ClusterRestore {
         {
             return Err(ArchiveError::NoTable(name.clone()).into());
         }
-        let users = self.users_due(client, catalogue).await?;
+        let users = match self.table {
+            Some(_) => Vec::new(),
+            None => self.users.missing(client, self.cluster.file(), catalogue).await?,
+        };
         let target = self.target.open(client, &self.cluster, &archive).await?;
         let mut there = client.tables().await?;
         there.retain(|table| table.status != TableStatus::Deleting && !is_hidden(&table.name));
@@ -526,23 +493,6 @@ fn parts_of(found: Vec<Found>) -> Vec<Part> {
         Part { lower, upper, source }
     };
     found.into_iter().map(part).collect()
-}
-
-/// Makes a user with its former access keys, the oldest first.
-async fn restore_user(client: &Client, user: &UserRow) -> Result<(), RestoreError> {
-    let known = user.keys.iter().rev();
-    let mut keys =
-        known.map(|key| NewAccessKey { id: key.id.clone(), sealed_secret: key.sealed_secret.clone() });
-    let Some(first) = keys.next() else {
-        tell(format_args!("user {} had no access key and is skipped", user.name));
-        return Ok(());
-    };
-    let (rights, pass) = (Some(user.rights.clone()), user.pass);
-    client.set_user(&user.name, UserSettings { create: Some(first), rights, pass }).await?;
-    for key in keys {
-        client.change_user(&user.name, UserAction::Rotate(key)).await?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

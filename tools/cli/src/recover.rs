@@ -1,0 +1,216 @@
+//! `evenkeel recover`: rebuilds a cluster that has lost its quorum, from the data directories of its surviving nodes.
+//!
+//! The directories are only read. Their tables and users are copied into a new cluster, which has its own identity, CA,
+//! catalogue and archive lineage. So nodes of the old cluster cannot join it, and a failed recovery can be repeated.
+//!
+//! [`survivors`] opens the directories, [`ranges`] chooses the source of each key range, [`transactions`] resolves open
+//! transactions, and [`plan`] combines them. [`scan`] reads the items, and [`load`] writes them.
+
+mod load;
+mod plan;
+mod progress;
+mod ranges;
+mod report;
+mod scan;
+mod survivors;
+mod transactions;
+
+use crate::archive::{Archive, ArchiveError, optional_section_of};
+use crate::cluster::{ClusterArguments, client_file};
+use crate::inspect::InspectError;
+use crate::output::{Output, PrintError, print, print_json, tell};
+use crate::restore::{RestoreError, TargetArguments, UserArguments, restore_user};
+use clap::Args;
+use evenkeel_archive::RebuildError;
+use evenkeel_client::{Client, ClientConfig, ClientFileError};
+use evenkeel_model::catalogue::RowError;
+use evenkeel_model::{ClusterId, ItemError};
+use load::Loader;
+use progress::ProgressFile;
+use serde_json::{Value, json};
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub use plan::Plan;
+pub use survivors::Survivors;
+
+/// Arguments of `evenkeel recover`.
+#[derive(Args, Clone, Debug)]
+pub struct RecoverArguments {
+    /// Data directory of a stopped surviving node, or a copy of it. Repeat for every survivor.
+    #[arg(long, value_name = "DIR", required = true)]
+    data: Vec<PathBuf>,
+    /// A node.toml of the old cluster. If it names an archive, the backups are kept, and partitions come from the archive
+    /// where it is newer than the survivors.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Client configuration of the new cluster, or its directory. Without it, only the plan is printed.
+    #[arg(long, alias = "cluster", value_name = "FILE", value_parser = client_file())]
+    into: Option<PathBuf>,
+    /// Confirm without a prompt that all nodes and routers of the old cluster are off and stay off.
+    #[arg(long, requires = "into")]
+    yes: bool,
+    /// Continue although data is known to be lost: missing or damaged partitions, corrupt pages, rejected items.
+    #[arg(long)]
+    accept_loss: bool,
+    #[command(flatten)]
+    users: UserArguments,
+    #[command(flatten)]
+    target: TargetArguments,
+    /// Output format.
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+/// Why a recovery or an offline export failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    #[error(transparent)]
+    Directory(#[from] InspectError),
+    #[error("{} was written by a later version of Evenkeel; use that version", .0.display())]
+    LaterVersion(PathBuf),
+    #[error("no shard is readable; `evenkeel inspect --verify` shows the faults")]
+    NoShard,
+    #[error("{} belongs to cluster {found}, but the other directories to {expected}", path.display())]
+    MixedClusters { path: PathBuf, expected: ClusterId, found: ClusterId },
+    #[error(
+        "no replica of the catalogue was found; add survivors with --data or the archive with --config, or export the \
+         tables by id"
+    )]
+    NoCatalogue,
+    #[error("the directory has no table {name}; it has: {known}")]
+    NoTable { name: String, known: String },
+    #[error("{0}; add survivors with --data, or give --accept-loss to continue without that data")]
+    Loss(String),
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error("cannot read the old archive: {0}; omit --config to recover without it")]
+    Rebuild(#[from] RebuildError),
+    #[error("a stored item is malformed: {0}")]
+    Item(#[from] ItemError),
+    #[error(transparent)]
+    Row(#[from] RowError),
+    #[error(transparent)]
+    Config(#[from] ClientFileError),
+    #[error("{} must have the id of a new cluster; create one with `evenkeel init --dir NEW`", .0.display())]
+    NotNew(PathBuf),
+    #[error("not confirmed, so nothing was changed; answer yes, or give --yes")]
+    Unconfirmed,
+    #[error("new cluster: {0}")]
+    Cluster(#[from] evenkeel_client::Error),
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+    #[error(
+        "the new cluster has a table of this name that is not known to come from these sources; it is unchanged, \
+         and is replaced only if you delete it"
+    )]
+    TableExists,
+    #[error("cannot use the progress file {}: {source}", path.display())]
+    Progress { path: PathBuf, source: io::Error },
+    #[error("{0} tables and the users are not recovered yet; fix the causes above, and repeat the command")]
+    Unfinished(usize),
+    #[error(transparent)]
+    Process(#[from] io::Error),
+    #[error(transparent)]
+    Print(#[from] PrintError),
+}
+
+/// Runs work that reads data directories, which needs local tasks.
+pub fn block_on<T>(work: impl Future<Output = T>) -> Result<T, RecoverError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    Ok(tokio::task::LocalSet::new().block_on(&runtime, work))
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// See [`RecoverError`].
+pub fn run(arguments: &RecoverArguments) -> Result<(), RecoverError> {
+    block_on(Box::pin(arguments.run()))?
+}
+
+impl RecoverArguments {
+    async fn run(&self) -> Result<(), RecoverError> {
+        let section = self.config.as_deref().map(optional_section_of).transpose()?.flatten();
+        let survivors = Survivors::open(&self.data).await?;
+        let archive = section.map(|section| Archive::open(section, survivors.cluster)).transpose()?;
+        let plan = Plan::build(survivors, archive, self.accept_loss || self.into.is_none()).await?;
+        match self.output {
+            Output::Table => print(&report::text(&plan))?,
+            Output::Json => tell(report::text(&plan).trim_end()),
+        }
+        if plan.catalogue_range.sources.is_empty() {
+            return Err(RecoverError::NoCatalogue);
+        }
+        let mut result = report::json(&plan);
+        match &self.into {
+            Some(file) => result["recovered"] = self.recover(&plan, file).await?,
+            None => tell(
+                "\nNothing was changed. To recover, start a new cluster with the old users.key, and repeat this command \
+                 with --into NEW/operator. See docs/disaster-recovery.md.",
+            ),
+        }
+        if self.output == Output::Json {
+            print_json(&result)?;
+        }
+        Ok(())
+    }
+
+    async fn recover(&self, plan: &Plan, file: &Path) -> Result<Value, RecoverError> {
+        if !self.accept_loss && !plan.losses().is_empty() {
+            return Err(RecoverError::Loss("the plan lists lost data".to_owned()));
+        }
+        let config = ClientConfig::from_file(file)?;
+        let new = config.cluster.filter(|new| *new != plan.cluster);
+        let new = new.ok_or_else(|| RecoverError::NotNew(file.to_owned()))?;
+        let progress = ProgressFile::open(file.with_file_name(format!("recover-{new}.json")))?;
+        let client = Client::connect(config).await?;
+        let users = self.users.missing(&client, file, &plan.catalogue).await?;
+        self.confirm(plan.cluster, new).await?;
+
+        let cluster = ClusterArguments::new(file.to_owned(), self.output);
+        let target = match &plan.scanner.archive {
+            Some(archive) => Some(self.target.open(&client, &cluster, archive).await?),
+            None => None,
+        };
+        let (mut loader, mut failed) = (Loader { client: &client, plan, progress }, 0);
+        for table in &plan.tables {
+            let outcome = loader.load(table).await.inspect_err(|_| failed += 1);
+            let outcome = outcome.unwrap_or_else(|error| error.to_string());
+            tell(format_args!("table {}: {outcome}", table.row.name));
+        }
+        if failed > 0 {
+            return Err(RecoverError::Unfinished(failed));
+        }
+        // Users come after the tables, so that applications cannot use a partly loaded one.
+        for user in &users {
+            restore_user(&client, user).await?;
+        }
+        let backups = match target {
+            Some(target) => target.adopt_backups(None).await.map_err(RestoreError::from)?,
+            None => 0,
+        };
+        client.close().await;
+        let (tables, users) = (plan.tables.len(), users.len());
+        if self.output == Output::Table {
+            print(&format!(
+                "\nrecovered {tables} tables, {users} users and {backups} backups into cluster {new}\n"
+            ))?;
+        }
+        Ok(json!({ "cluster": new.to_string(), "tables": tables, "users": users, "backups": backups }))
+    }
+
+    async fn confirm(&self, old: ClusterId, new: ClusterId) -> Result<(), RecoverError> {
+        if self.yes {
+            return Ok(());
+        }
+        tell(format_args!(
+            "\nCluster {new} replaces cluster {old}.\nOld nodes that return can form a majority, and accept writes that \
+             the new cluster never sees.\nAre all old nodes and routers off, and will they stay off? Type yes to recover:"
+        ));
+        // The client's connections must stay alive meanwhile.
+        let line = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await;
+        let answer = line.map_err(io::Error::from)?.transpose()?.unwrap_or_default();
+        answer.trim().eq_ignore_ascii_case("yes").then_some(()).ok_or(RecoverError::Unconfirmed)
+    }
+}

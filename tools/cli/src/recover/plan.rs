@@ -1,0 +1,215 @@
+//! What can be recovered, from where, and what is lost.
+
+use super::RecoverError;
+use super::ranges::{KeyRange, Overlay, Source, choose};
+use super::scan::Scanner;
+use super::survivors::Survivors;
+use super::transactions::{History, ItemKey, Transaction, transaction_of};
+use crate::archive::{Archive, Catalogue};
+use evenkeel_archive::names::Folder;
+use evenkeel_archive::{Item, RebuildError, Until, Wanted, heirs, plan};
+use evenkeel_model::aside::{Aside, Margin};
+use evenkeel_model::catalogue::duties::LEDGER;
+use evenkeel_model::catalogue::{
+    self, NodeRow, PartitionRow, TableRow, TableStatus, is_hidden, nodes_prefix,
+};
+use evenkeel_model::{ClusterId, ItemView, TableId};
+use evenkeel_partition::{Fate, PreparedItem};
+use evenkeel_storage::Counts;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// The recoverable state of a cluster.
+pub struct Plan {
+    pub cluster: ClusterId,
+    pub scanner: Scanner,
+    pub catalogue: Catalogue,
+    pub catalogue_range: KeyRange,
+    pub nodes: Vec<NodeRow>,
+    pub tables: Vec<TablePlan>,
+    /// Tables that have replicas but no catalogue row. They are named `#ID`, and can only be exported.
+    pub unnamed: Vec<TablePlan>,
+    pub transactions: Vec<Transaction>,
+}
+
+/// A table and the sources of its items.
+pub struct TablePlan {
+    pub row: TableRow,
+    /// All keys, in order.
+    pub ranges: Vec<KeyRange>,
+}
+
+impl Plan {
+    /// Reads the catalogue, the ledger and the prepared items, but no other items.
+    pub async fn build(
+        survivors: Survivors,
+        archive: Option<Archive>,
+        accepts_loss: bool,
+    ) -> Result<Plan, RecoverError> {
+        let Survivors { cluster, shards, mut replicas, mut history } = survivors;
+        let scanner = Scanner::new(shards, archive, accepts_loss);
+        let archived = archived_sources(&scanner, &[&PartitionRow::catalogue(Vec::new())]).await?;
+        let own = replicas.remove(&TableId::CATALOGUE).unwrap_or_default();
+        let catalogue_range = choose(&own, &archived, &[]).remove(0);
+        let (catalogue, nodes) = read_catalogue(&scanner, &catalogue_range).await?;
+
+        let (mut tables, mut ledger, mut user_partitions) = (Vec::new(), None, BTreeSet::new());
+        for row in &catalogue.tables {
+            let own = replicas.remove(&row.id).unwrap_or_default();
+            if row.name != LEDGER {
+                user_partitions.extend(own.iter().map(|replica| replica.row.id));
+                if row.status == TableStatus::Deleting || is_hidden(&row.name) {
+                    continue;
+                }
+            }
+            let listed = catalogue.partitions_of(row.id);
+            let ranges = choose(&own, &archived_sources(&scanner, &listed).await?, &listed);
+            let table = TablePlan { row: row.clone(), ranges };
+            if row.name == LEDGER { ledger = Some(table) } else { tables.push(table) }
+        }
+        let mut unnamed = Vec::new();
+        for (id, own) in replicas {
+            let row = TableRow::new(id, format!("#{}", id.0), catalogue::schema());
+            unnamed.push(TablePlan { row, ranges: choose(&own, &[], &[]) });
+        }
+
+        history.ignore(&user_partitions);
+        for range in ledger.iter().flat_map(|ledger| &ledger.ranges) {
+            let add = async |_: &[u8], image: &[u8]| {
+                history.add_ledger_row(image);
+                Ok::<_, RecoverError>(())
+            };
+            scanner.items(range, add).await?;
+        }
+        let mut prepared = BTreeMap::new();
+        for table in tables.iter_mut().chain(&mut unnamed) {
+            table.resolve_prepared(&scanner, &history, &mut prepared).await?;
+        }
+        let transactions = history.list(prepared, &tables, ledger.as_ref());
+        Ok(Plan { cluster, scanner, catalogue, catalogue_range, nodes, tables, unnamed, transactions })
+    }
+
+    /// The table of this name.
+    pub fn table(&self, name: &str) -> Result<&TablePlan, RecoverError> {
+        let all = || self.tables.iter().chain(&self.unnamed);
+        all().find(|table| table.row.name == name).ok_or_else(|| {
+            let known: Vec<&str> = all().map(|table| table.row.name.as_str()).collect();
+            RecoverError::NoTable { name: name.to_owned(), known: known.join(", ") }
+        })
+    }
+
+    /// Everything that a recovery is known to lose.
+    pub fn losses(&self) -> Vec<String> {
+        let catalogue = self.catalogue_range.loss.iter().map(|loss| format!("catalogue: {loss}"));
+        let has_items = |table: &&TablePlan| {
+            table.counts().items > 0 || table.sources().any(|source| !source.tail.is_empty())
+        };
+        let unnamed = self.unnamed.iter().filter(has_items).map(|table| {
+            let name = &table.row.name;
+            format!("table {name} is not in the surviving catalogue; `evenkeel export --data DIR --table '{name}'` reads it")
+        });
+        catalogue.chain(self.tables.iter().flat_map(TablePlan::losses)).chain(unnamed).collect()
+    }
+}
+
+impl TablePlan {
+    /// The range that contains a key.
+    pub fn range_of(&self, key: &[u8]) -> &KeyRange {
+        &self.ranges[self.ranges.partition_point(|range| range.lower.as_slice() <= key) - 1]
+    }
+
+    /// The best source of each range that has one.
+    pub fn sources(&self) -> impl Iterator<Item = &Source> {
+        self.ranges.iter().filter_map(|range| range.sources.first())
+    }
+
+    /// The estimated size of the replicas that are read.
+    pub fn counts(&self) -> Counts {
+        let replicas = self.sources().filter_map(|source| source.replica.as_ref());
+        let counts: BTreeMap<_, _> = replicas.map(|replica| (replica.row.id, replica.counts)).collect();
+        let add =
+            |sum: Counts, one: Counts| Counts { items: sum.items + one.items, bytes: sum.bytes + one.bytes };
+        counts.into_values().flatten().fold(Counts::default(), add)
+    }
+
+    /// What the table is known to lack.
+    pub fn losses(&self) -> BTreeSet<String> {
+        let losses = self.ranges.iter().filter_map(|range| range.loss.as_ref());
+        losses.map(|loss| format!("table {}: {loss}", self.row.name)).collect()
+    }
+
+    /// Commits the prepared items of committed transactions, and adds all prepared items to `prepared`.
+    async fn resolve_prepared(
+        &mut self,
+        scanner: &Scanner,
+        history: &History,
+        prepared: &mut BTreeMap<u128, BTreeSet<ItemKey>>,
+    ) -> Result<(), RecoverError> {
+        for range in &mut self.ranges {
+            let Some(best) = range.sources.first() else { continue };
+            // The rows are at the start of the source's partition, which may be wider than the range.
+            let (lower, upper) = Margin::of(&best.row.lower).rows(Aside::Prepared);
+            let usable = range.sources.iter().take_while(|source| source.row.owns(&lower)).count();
+            let mut committed = Overlay::new();
+            let mut resolve = async |key: &[u8], image: &[u8]| {
+                let item = PreparedItem::parse(image)?;
+                if let Some(id) = transaction_of(key).filter(|_| range.contains(item.key)) {
+                    prepared.entry(id).or_default().insert((self.row.name.clone(), item.key.to_vec()));
+                    match history.commit_time(id).map(|_| item.fate) {
+                        Some(Fate::Replaced(new)) => committed.insert(item.key.into(), Some(Rc::from(new))),
+                        Some(Fate::Goes) => committed.insert(item.key.into(), None),
+                        Some(Fate::Stays) | None => None,
+                    };
+                }
+                Ok::<_, RecoverError>(())
+            };
+            scanner
+                .rows(&range.sources[..usable], (&lower, Some(&upper)), &Overlay::new(), &mut resolve)
+                .await?;
+            range.committed = committed;
+        }
+        Ok(())
+    }
+}
+
+async fn read_catalogue(
+    scanner: &Scanner,
+    range: &KeyRange,
+) -> Result<(Catalogue, Vec<NodeRow>), RecoverError> {
+    let (mut catalogue, mut nodes) = (Catalogue::default(), Vec::new());
+    let add = async |key: &[u8], image: &[u8]| {
+        if key.starts_with(&nodes_prefix()) {
+            nodes.push(NodeRow::from_attributes(&ItemView::parse(image)?.to_attributes())?);
+        }
+        Ok::<_, RecoverError>(catalogue.add(&Item { key: key.into(), image: image.into() })?)
+    };
+    scanner.items(range, add).await?;
+    catalogue.tables.sort_by(|one, other| one.name.cmp(&other.name));
+    nodes.sort_by_key(|node| node.id);
+    Ok((catalogue, nodes))
+}
+
+/// The newest archived state of these partitions, of their children, or else of their parents.
+async fn archived_sources(scanner: &Scanner, listed: &[&PartitionRow]) -> Result<Vec<Source>, RebuildError> {
+    let Some(Archive { store, cluster, .. }) = &scanner.archive else { return Ok(Vec::new()) };
+    let (mut rows, mut sources) = (Vec::new(), Vec::new());
+    for &row in listed {
+        rows.extend(heirs(store, *cluster, row.clone()).await?);
+    }
+    for row in &rows {
+        let parent = row.parent.map(|id| {
+            let left = rows.iter().find(|sibling| sibling.parent == row.parent).unwrap_or(row);
+            PartitionRow { id, lower: left.lower.clone(), ..row.clone() }
+        });
+        for row in [row.clone()].into_iter().chain(parent) {
+            let folder = Folder { cluster: *cluster, table: row.table, partition: row.id };
+            let found = match plan(store, &Wanted::all(folder, Until::End)).await {
+                Err(RebuildError::Lacking(_)) => continue,
+                found => found?,
+            };
+            sources.push(Source::archived(row, found.end, found.time));
+            break;
+        }
+    }
+    Ok(sources)
+}

@@ -1,0 +1,50 @@
+//! The file from which an interrupted recovery resumes. It also keeps a repeated one from overwriting newer writes.
+
+use super::RecoverError;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+
+/// How far one table is.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct TableProgress {
+    /// Identifies the state that is copied.
+    pub fingerprint: String,
+    /// The table's id in the new cluster, once it is created.
+    pub id: Option<u64>,
+    /// Batches of key ranges that are copied.
+    pub batches: usize,
+    pub items: u64,
+    pub is_done: bool,
+}
+
+/// The progress of all tables, by name.
+pub struct ProgressFile {
+    path: PathBuf,
+    tables: BTreeMap<String, TableProgress>,
+}
+
+impl ProgressFile {
+    /// Reads the file, if it exists.
+    pub fn open(path: PathBuf) -> Result<ProgressFile, RecoverError> {
+        match std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            Err(source) if source.kind() != io::ErrorKind::NotFound => {
+                Err(RecoverError::Progress { path, source })
+            }
+            tables => Ok(ProgressFile { path, tables: tables.unwrap_or_default() }),
+        }
+    }
+
+    pub fn get(&self, table: &str) -> Option<&TableProgress> {
+        self.tables.get(table)
+    }
+
+    /// Records a table's progress durably.
+    pub fn save(&mut self, table: &str, progress: &TableProgress) -> Result<(), RecoverError> {
+        self.tables.insert(table.to_owned(), progress.clone());
+        let bytes = serde_json::to_vec(&self.tables).expect("all keys are strings");
+        evenkeel_driver::write_file(&self.path, &bytes, 0o644)
+            .map_err(|source| RecoverError::Progress { path: self.path.clone(), source })
+    }
+}

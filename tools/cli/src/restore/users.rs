@@ -1,0 +1,72 @@
+//! Copies the users of a lost cluster into a new one.
+
+use super::RestoreError;
+use crate::archive::Catalogue;
+use crate::output::tell;
+use crate::user::{UserError, is_key_of, read_key_file};
+use clap::Args;
+use evenkeel_client::{Client, NewAccessKey, UserAction, UserSettings};
+use evenkeel_model::catalogue::UserRow;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+/// Whether users are copied, and how their secrets are checked.
+#[derive(Args, Clone, Debug)]
+pub struct UserArguments {
+    /// Restore no users, for example because the lost cluster's key file is lost too.
+    #[arg(long)]
+    without_users: bool,
+    /// The key file of the new cluster's routers, if the client configuration names none.
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+}
+
+impl UserArguments {
+    /// The users of the lost cluster that the new one lacks. Their secrets must open with the new cluster's key file.
+    pub async fn missing(
+        &self,
+        client: &Client,
+        client_file: &Path,
+        catalogue: &Catalogue,
+    ) -> Result<Vec<UserRow>, RestoreError> {
+        if self.without_users {
+            return Ok(Vec::new());
+        }
+        let present = client.users().await?;
+        let names: BTreeSet<&String> = present.iter().map(|user| &user.name).collect();
+        let due: Vec<UserRow> =
+            catalogue.users.iter().filter(|user| !names.contains(&user.name)).cloned().collect();
+        if due.is_empty() {
+            return Ok(due);
+        }
+        match read_key_file(self.key_file.as_deref(), client_file) {
+            Ok((file, key)) if !is_key_of(&key, &catalogue.users) => {
+                return Err(RestoreError::WrongKeyFile(file));
+            }
+            Ok((file, key)) if !is_key_of(&key, &present) => return Err(UserError::WrongKeyFile(file).into()),
+            Ok(_) => {}
+            Err(error @ UserError::NoKeyFile(_)) => {
+                tell(format_args!("warning: secrets are not checked: {error}"))
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok(due)
+    }
+}
+
+/// Makes a user with its former access keys, the oldest first.
+pub async fn restore_user(client: &Client, user: &UserRow) -> Result<(), RestoreError> {
+    let known = user.keys.iter().rev();
+    let mut keys =
+        known.map(|key| NewAccessKey { id: key.id.clone(), sealed_secret: key.sealed_secret.clone() });
+    let Some(first) = keys.next() else {
+        tell(format_args!("user {} had no access key and is skipped", user.name));
+        return Ok(());
+    };
+    let (rights, pass) = (Some(user.rights.clone()), user.pass);
+    client.set_user(&user.name, UserSettings { create: Some(first), rights, pass }).await?;
+    for key in keys {
+        client.change_user(&user.name, UserAction::Rotate(key)).await?;
+    }
+    Ok(())
+}
