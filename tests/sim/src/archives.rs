@@ -2,15 +2,22 @@
 //!
 //! It is asked as nodes ask it, and no time passes meanwhile.
 
+mod mount;
+
+pub use mount::EMPTY_STORE_USED;
+
 use crate::names::partition_id;
 use crate::routes::Part;
 use evenkeel_archive::names::{Folder, GapName};
-use evenkeel_archive::{Courier, CourierLimits, Item, RebuildError, Rebuilt, Until, Wanted, courier};
+use evenkeel_archive::{
+    Courier, CourierLimits, Item, RebuildError, Rebuilt, Until, Wanted, check_chain, courier,
+};
 use evenkeel_host::memory::{CERTAIN_PPM, MemoryDisk, MemoryObjects, Random, StoreFaults, TestRuntime};
 use evenkeel_host::{Mistake, Runtime as _};
 use evenkeel_model::{ClusterId, TableId, Timestamp};
 use evenkeel_wire::message::TableCut;
-use std::cell::RefCell;
+use mount::Mount;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -29,6 +36,9 @@ pub struct Archive {
 
 struct Inner {
     store: MemoryObjects<TestRuntime>,
+    /// What cores see while the store is replaced.
+    empty: MemoryObjects<TestRuntime>,
+    is_replaced: Rc<Cell<bool>>,
     random: RefCell<Random>,
     /// Those of the cluster are made by whoever reads it too.
     mistakes: &'static [Mistake],
@@ -48,7 +58,8 @@ impl Archive {
     pub fn new(seed: u64, mistakes: &'static [Mistake]) -> Archive {
         let store = MemoryObjects::new(TestRuntime::new(seed), seed);
         let (random, cut) = (RefCell::new(Random::new(seed)), RefCell::default());
-        Archive { inner: Rc::new(Inner { store, random, mistakes, cut }) }
+        let (empty, is_replaced) = (MemoryObjects::new(TestRuntime::new(seed), seed), Rc::default());
+        Archive { inner: Rc::new(Inner { store, empty, is_replaced, random, mistakes, cut }) }
     }
 
     /// The store itself.
@@ -70,6 +81,27 @@ impl Archive {
         name
     }
 
+    /// Replaces the store by an empty one, or brings it back.
+    pub fn set_replaced(&self, is_replaced: bool) {
+        self.inner.is_replaced.set(is_replaced);
+    }
+
+    fn mount(&self, runtime: &TestRuntime) -> Mount {
+        let [store, empty] = [&self.inner.store, &self.inner.empty].map(|store| store.with(runtime.clone()));
+        Mount { store, empty, is_replaced: Rc::clone(&self.inner.is_replaced), runtime: runtime.clone() }
+    }
+
+    /// The check after which a router calls a backup AVAILABLE.
+    pub async fn has_chains(&self, parts: &[evenkeel_model::Part], runtime: &TestRuntime) -> bool {
+        for part in parts.iter().filter(|_| !runtime.errs(EMPTY_STORE_USED)) {
+            let wanted = Wanted::of(&part.source, &part.lower, part.upper.as_deref());
+            if check_chain(&self.mount(runtime), &wanted).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Ends its faults.
     pub fn heal(&self) {
         self.inner.store.set_faults(StoreFaults::default());
@@ -79,8 +111,7 @@ impl Archive {
     pub fn courier(&self, runtime: &TestRuntime) -> Courier {
         let limits = CourierLimits { rebuild_bytes_max: REBUILD_BYTES_MAX, ..CourierLimits::default() };
         let (courier, runner) = courier(CLUSTER, limits);
-        let (store, scratch) =
-            (self.inner.store.with(runtime.clone()), MemoryObjects::new(runtime.clone(), 0));
+        let (store, scratch) = (self.mount(runtime), MemoryObjects::new(runtime.clone(), 0));
         runtime.spawn(runner.run(store, scratch, runtime.clone()));
         courier
     }

@@ -3,6 +3,7 @@
 //! A client runs one operation at a time. Routing, retries, hedging and transactions are the production code of
 //! `evenkeel-caller`, on an executor that follows true time. Each client has its own route cache, so many are stale.
 
+pub(crate) mod backups;
 pub(crate) mod operation;
 mod transactions;
 pub(crate) mod transport;
@@ -181,6 +182,22 @@ impl Clients {
             self.env.runtime.spawn(transactions::run(Rc::clone(&coordinator), Rc::clone(items)));
             self.clients.push(coordinator);
         }
+    }
+
+    /// Starts the workload of a disaster run.
+    pub(crate) fn begin_backups(&mut self, archive: &crate::archives::Archive) -> Rc<backups::Journal> {
+        let journal = Rc::<backups::Journal>::default();
+        for table in backups::TABLES {
+            let [writer, admin] = [COORDINATOR_SILENCE, backups::ADMIN_TIMEOUT].map(|silence| {
+                let faults = Faults { silence, ..Faults::default() };
+                let client = SimTransport::new(self.clients.len() as u64, &self.env, faults);
+                self.clients.push(Rc::clone(&client));
+                client
+            });
+            self.env.runtime.spawn(backups::insert(writer, Rc::clone(&journal)));
+            self.env.runtime.spawn(backups::administer(admin, Rc::clone(&journal), archive.clone(), table));
+        }
+        journal
     }
 
     /// What they saw so far.

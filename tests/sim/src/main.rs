@@ -35,6 +35,9 @@ struct Arguments {
     /// Enable indexes, streams, TTL and transactions, and concentrate on one area
     #[arg(long, conflicts_with = "mistakes")]
     focus: Option<Focus>,
+    /// End every run by destroying the cluster and restoring its backups
+    #[arg(long, conflicts_with_all = ["mistakes", "focus"])]
+    disaster: bool,
 }
 
 #[derive(clap::Args)]
@@ -52,8 +55,9 @@ struct Which {
 }
 
 fn main() -> ExitCode {
-    let Arguments { which, trace, whole, mistake, focus } = Arguments::parse();
+    let Arguments { which, trace, whole, mistake, focus, disaster } = Arguments::parse();
     let mut plan = mistake.map_or_else(Plan::default, |row| row.plan(0));
+    plan.disaster |= disaster;
     if focus.is_some() {
         (plan.has_duties, plan.focus) = (true, focus);
     }

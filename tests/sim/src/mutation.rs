@@ -27,6 +27,8 @@ pub struct Row {
     pub focus: Option<Focus>,
     /// Whether it shows only if an archive is kept.
     pub needs_archive: bool,
+    /// Whether it shows only when the cluster is lost.
+    pub needs_disaster: bool,
 }
 
 impl Row {
@@ -37,17 +39,22 @@ impl Row {
             has_duties: self.focus.is_some(),
             focus: self.focus,
             archives: self.needs_archive,
+            disaster: self.needs_disaster,
             ..Plan::of(seed)
         }
     }
 }
 
 const fn row(trap: u8, mistake: Mistake, seed: u64) -> Row {
-    Row { trap, mistake: [mistake], seed, focus: None, needs_archive: false }
+    Row { trap, mistake: [mistake], seed, focus: None, needs_archive: false, needs_disaster: false }
 }
 
 const fn duty(mistake: Mistake, focus: Focus, seed: u64) -> Row {
     Row { focus: Some(focus), ..row(0, mistake, seed) }
+}
+
+const fn disaster(mistake: Mistake, seed: u64) -> Row {
+    Row { needs_disaster: true, ..row(0, mistake, seed) }
 }
 
 const fn archived(mistake: Mistake, seed: u64) -> Row {
@@ -56,7 +63,7 @@ const fn archived(mistake: Mistake, seed: u64) -> Row {
 
 /// All of them, but for those that need a [scene](crate::scene) of their own, or are found in tests of the crate that could
 /// make them: they take several rare events within a millisecond.
-pub static TABLE: [Row; 66] = [
+pub static TABLE: [Row; 71] = [
     row(1, partition::SENT_BEFORE_DURABLE, 3),
     row(8, partition::SWAP_BEFORE_LEARNED, 0),
     row(9, IDENTITY_REUSED, 3),
@@ -123,4 +130,9 @@ pub static TABLE: [Row; 66] = [
     row(0, service::WRITE_NOT_CHARGED, 0),
     row(0, service::TABLE_QUOTA_IGNORED, 0),
     row(0, service::THROTTLED_WRITE_APPLIED, 0),
+    disaster(partition::LOCAL_CLOCK_TRUSTED, 0),
+    disaster(control::CUT_BY_WALL_CLOCK, 0),
+    disaster(partition::CLOSED_WHILE_PREPARED, 0),
+    disaster(partition::WATERMARK_PASSES_PREPARED, 0),
+    disaster(crate::archives::EMPTY_STORE_USED, 0),
 ];

@@ -12,6 +12,7 @@
 //! moment. So some seeds end with *rain*: messages get lost, and nothing else is wrong.
 
 mod archive;
+mod disaster;
 mod duties;
 
 use crate::census::Census;
@@ -121,6 +122,8 @@ pub struct Plan {
     pub focus: Option<Focus>,
     /// Whether an archive is kept and a table made of it, also if that would not be so in this seed.
     pub archives: bool,
+    /// Whether the run ends with the loss of the cluster, even if this seed would not.
+    pub disaster: bool,
 }
 
 impl Plan {
@@ -173,6 +176,7 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         (swarm.drop, swarm.duplicate, swarm.delay) = (0, 0, 0);
     }
     swarm.suit(&shape);
+    let plan = &Plan { disaster: disaster::begin::<C>(plan, &mut shape, &mut swarm), ..plan.clone() };
     let focus = duties::begin::<C>(plan, &mut shape, &mut swarm, &mut workload);
     let archive = archive::begin::<C>(plan, &mut shape, &mut swarm);
     // Background workers write without limits, so runs that have them are not throttled.
@@ -229,8 +233,12 @@ struct Simulation<C: Core> {
 impl<C: Core> Simulation<C> {
     fn run(mut self) -> Result<Report, Violation> {
         self.found()?;
-        self.make_trouble()?;
-        self.recover()?;
+        if self.plan.disaster {
+            self.run_disaster()?;
+        } else {
+            self.make_trouble()?;
+            self.recover()?;
+        }
         self.judge()?;
         let world = &self.world;
         Ok(Report {
@@ -286,7 +294,7 @@ impl<C: Core> Simulation<C> {
 
     fn make_fault(&mut self) {
         let late = self.census.late_drops(&self.world);
-        let have_worked = self.have_worked();
+        let have_worked = self.have_worked() && !self.plan.disaster;
         let fault = faults::draw(&mut self.world, &late, have_worked);
         let spared = self.plan.spared.contains(&self.faults)
             || self.plan.faults_max.is_some_and(|most| self.faults >= most);

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 /// Events that a range of seeds must have seen, or it counts as failed: the rare paths that it is
 /// meant to test.
-pub const REQUIRED: [&str; 53] = [
+pub const REQUIRED: [&str; 55] = [
     "cut tail",
     "segment wrap",
     "swap",
@@ -57,6 +57,8 @@ pub const REQUIRED: [&str; 53] = [
     "object archived",
     "copies held against the archive",
     "archive compared with a mark",
+    "backup restored after a disaster",
+    "time restored after a disaster",
     "table restored",
     "restore resumed by another leader",
     "scan forwarded to child partitions",

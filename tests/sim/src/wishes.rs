@@ -47,7 +47,10 @@ pub fn wish<C: Core>(world: &mut World<C>, catalogue: &Catalogue, splits_max: us
     };
     let Some(key) = middle(&shape, &planned.part) else { return };
     world.order(Order::Split { partition, generation: planned.part.generation, key });
-    if table != CLIENTS_TABLE && !is_hidden(table) && world.random.once_in(2) {
+    if ![CLIENTS_TABLE, crate::client::backups::TABLES[0]].contains(&table)
+        && !is_hidden(table)
+        && world.random.once_in(2)
+    {
         let delay_ns = world.random.below(DELETED_NS_MAX);
         world.order_after(delay_ns, Order::DeleteTable { table });
     }

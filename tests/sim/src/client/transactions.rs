@@ -42,7 +42,7 @@ const SESSION_MARK: u64 = 1 << 63;
 
 /// What happens to a coordinator. Steps are numbered from 0.
 #[derive(Clone, Copy)]
-enum Fault {
+pub enum Fault {
     None,
     Crash {
         step: u64,
@@ -140,7 +140,7 @@ impl TransactionHost for Host {
     }
 }
 
-fn options(client: &SimTransport) -> Options<'static, SimTransport> {
+pub fn options(client: &SimTransport) -> Options<'static, SimTransport> {
     Options::until(client.now() + TIMEOUT)
 }
 
@@ -189,18 +189,17 @@ fn actions(table: &Arc<TableRow>, items: &Items, deal: &Deal) -> Vec<Transact> {
     deal.adds.iter().map(update).chain(deal.condition.map(check)).collect()
 }
 
-async fn coordinate(client: &Rc<SimTransport>, deal: &Deal, actions: &[Transact], random: &mut Random) {
-    let deals = client.env.watch.deals();
-    let fault = match deal.is_left {
-        true => Fault::PartialCommit,
-        false if random.once_in(deals.habits().halts_once_in) => Fault::draw(deal, random),
-        false => Fault::None,
-    };
+/// Runs a transaction whose coordinator suffers a fault.
+pub async fn run_with_fault(
+    client: &Rc<SimTransport>,
+    actions: &[Transact],
+    name: Option<TransactName>,
+    fault: Fault,
+) -> Result<Transacted, Error> {
     let (host, mut options) = (Host::new(client, fault), options(client));
     if let Fault::Pause { pause, .. } | Fault::LateDecision { pause, .. } = fault {
         options.deadline += pause;
     }
-    let name = deal.is_asked_again().then(|| TransactName::new(deal.number.into(), actions));
     let mut running = pin!(transact(&host, actions, name, options));
     let result = poll_fn(|context| match running.as_mut().poll(context) {
         Poll::Pending if host.has_crashed.get() => {
@@ -209,6 +208,18 @@ async fn coordinate(client: &Rc<SimTransport>, deal: &Deal, actions: &[Transact]
         }
         polled => polled,
     });
+    result.await
+}
+
+async fn coordinate(client: &Rc<SimTransport>, deal: &Deal, actions: &[Transact], random: &mut Random) {
+    let deals = client.env.watch.deals();
+    let fault = match deal.is_left {
+        true => Fault::PartialCommit,
+        false if random.once_in(deals.habits().halts_once_in) => Fault::draw(deal, random),
+        false => Fault::None,
+    };
+    let name = deal.is_asked_again().then(|| TransactName::new(deal.number.into(), actions));
+    let result = run_with_fault(client, actions, name, fault);
     let verdict = match result.await.inspect_err(|error| client.check_error(error)) {
         Ok(Transacted::Done { .. } | Transacted::Before) => Verdict::Committed,
         Ok(Transacted::InProgress) | Err(Error::OutcomeUnknown { .. }) => Verdict::Unknown,

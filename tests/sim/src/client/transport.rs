@@ -91,7 +91,7 @@ pub struct Lookup {
 }
 
 /// The simulated network needs no address.
-fn target(at: Place) -> Target {
+pub fn target(at: Place) -> Target {
     Target { place: place(at, 0), address: "".into(), zone: "".into() }
 }
 

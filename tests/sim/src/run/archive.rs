@@ -50,18 +50,18 @@ type Marks = BTreeMap<(usize, u64), (u128, Place)>;
 #[derive(Default)]
 pub(super) struct Archived {
     /// What each partition that there ever was is of its table.
-    parts: BTreeMap<usize, Part>,
+    pub parts: BTreeMap<usize, Part>,
     /// Moments in which something went wrong, in nanoseconds since the Unix epoch.
     moments: Vec<u64>,
 }
 
 /// Has a run keep an archive, if it should.
 pub(super) fn begin<C: Core>(plan: &Plan, shape: &mut Shape, swarm: &mut Swarm) -> Option<Archive> {
-    if !C::KEEPS_ARCHIVES || !plan.archives && plan.seed % ARCHIVES_EVERY != 4 {
+    if !C::KEEPS_ARCHIVES || !plan.archives && !plan.disaster && plan.seed % ARCHIVES_EVERY != 4 {
         return None;
     }
     shape.segments.1 = SEGMENTS;
-    // Nobody can say what all partitions held at a time if their clocks are minutes apart.
+    // Disaster runs make their own clock jumps.
     swarm.wall_jumps = false;
     Some(Archive::new(plan.seed, plan.mistakes))
 }
