@@ -43,6 +43,7 @@ pub mod operator;
 pub mod replicas;
 pub mod routes;
 pub mod run;
+pub mod scenario;
 pub mod scene;
 pub mod seen;
 mod settled;

@@ -9,6 +9,7 @@ use evenkeel_sim::focus::Focus;
 use evenkeel_sim::minimise::minimise;
 use evenkeel_sim::mutation::{Row, TABLE};
 use evenkeel_sim::replicas::Replicas;
+use evenkeel_sim::scenario::Scenario;
 use evenkeel_sim::sweep::sweep;
 use std::num::NonZero;
 use std::ops::Range;
@@ -35,6 +36,12 @@ struct Arguments {
     /// Enable indexes, streams, TTL and transactions, and concentrate on one area
     #[arg(long, conflicts_with = "mistakes")]
     focus: Option<Focus>,
+    /// Run a small cluster with only the faults of one scenario
+    #[arg(long, conflicts_with = "mistakes")]
+    scenario: Option<Scenario>,
+    /// Use the mutant's kind of run without its bug, which must pass
+    #[arg(long, requires = "mistake")]
+    baseline: bool,
     /// End every run by destroying the cluster and restoring its backups
     #[arg(long, conflicts_with_all = ["mistakes", "focus"])]
     disaster: bool,
@@ -55,9 +62,13 @@ struct Which {
 }
 
 fn main() -> ExitCode {
-    let Arguments { which, trace, whole, mistake, focus, disaster } = Arguments::parse();
+    let Arguments { which, trace, whole, mistake, focus, disaster, scenario, baseline } = Arguments::parse();
     let mut plan = mistake.map_or_else(Plan::default, |row| row.plan(0));
     plan.disaster |= disaster;
+    plan.scenario = scenario.or(plan.scenario);
+    if baseline {
+        plan.mistakes = &[];
+    }
     if focus.is_some() {
         (plan.has_duties, plan.focus) = (true, focus);
     }

@@ -3,6 +3,7 @@
 use crate::Plan;
 use crate::client::OLDER_ANSWER_TAKEN;
 use crate::focus::Focus;
+use crate::scenario::Scenario;
 use crate::world::IDENTITY_REUSED;
 use evenkeel_archive::mistakes as archive;
 use evenkeel_caller::mistakes as caller;
@@ -25,6 +26,8 @@ pub struct Row {
     pub seed: u64,
     /// If it shows only where tables do more than keep items: what such a run must have much of.
     pub focus: Option<Focus>,
+    /// The scenario in which it shows most often, if ordinary seeds seldom show it.
+    pub scenario: Option<Scenario>,
     /// Whether it shows only if an archive is kept.
     pub needs_archive: bool,
     /// Whether it shows only when the cluster is lost.
@@ -38,6 +41,7 @@ impl Row {
             mistakes: &self.mistake,
             has_duties: self.focus.is_some(),
             focus: self.focus,
+            scenario: self.scenario,
             archives: self.needs_archive,
             disaster: self.needs_disaster,
             ..Plan::of(seed)
@@ -46,7 +50,19 @@ impl Row {
 }
 
 const fn row(trap: u8, mistake: Mistake, seed: u64) -> Row {
-    Row { trap, mistake: [mistake], seed, focus: None, needs_archive: false, needs_disaster: false }
+    Row {
+        trap,
+        mistake: [mistake],
+        seed,
+        focus: None,
+        scenario: None,
+        needs_archive: false,
+        needs_disaster: false,
+    }
+}
+
+const fn rare(trap: u8, mistake: Mistake, scenario: Scenario, seed: u64) -> Row {
+    Row { scenario: Some(scenario), ..row(trap, mistake, seed) }
 }
 
 const fn duty(mistake: Mistake, focus: Focus, seed: u64) -> Row {
@@ -64,39 +80,39 @@ const fn archived(mistake: Mistake, seed: u64) -> Row {
 /// All of them, but for those that need a [scene](crate::scene) of their own, or are found in tests of the crate that could
 /// make them: they take several rare events within a millisecond.
 pub static TABLE: [Row; 71] = [
-    row(1, partition::SENT_BEFORE_DURABLE, 3),
+    rare(1, partition::SENT_BEFORE_DURABLE, Scenario::PowerCuts, 0),
     row(8, partition::SWAP_BEFORE_LEARNED, 0),
-    row(9, IDENTITY_REUSED, 3),
+    rare(9, IDENTITY_REUSED, Scenario::Replacements, 0),
     row(9, partition::NUMBER_REUSED, 7),
-    row(9, partition::OLD_COPY_TAKEN_IN, 108),
-    row(9, partition::LOST_RECORDS_IGNORED, 319),
+    rare(9, partition::OLD_COPY_TAKEN_IN, Scenario::OldDisks, 0),
+    rare(9, partition::LOST_RECORDS_IGNORED, Scenario::CorruptWal, 0),
     row(10, partition::LOG_LET_GO_EARLY, 7),
     row(11, partition::LOG_REPLICA_READ, 3),
-    row(12, partition::PAUSE_UNNOTICED, 9),
+    rare(12, partition::PAUSE_UNNOTICED, Scenario::Pauses, 0),
     row(16, partition::EVENTUAL_READ_OF_ACCEPTED, 1),
     row(17, partition::DUPLICATE_APPLIED_TWICE, 1),
     row(17, partition::FORGOTTEN_APPLIED_AGAIN, 5),
-    row(17, partition::PENDING_TOKENS_FORGOTTEN, 96),
-    row(17, partition::TOKENS_LOST_IN_SNAPSHOT, 33),
-    row(17, partition::TOKENS_LOST_IN_CHECKPOINT, 2),
-    row(17, partition::TOKENS_LOST_AT_START, 2),
+    rare(17, partition::PENDING_TOKENS_FORGOTTEN, Scenario::Failovers, 0),
+    rare(17, partition::TOKENS_LOST_IN_SNAPSHOT, Scenario::LostResponses, 0),
+    rare(17, partition::TOKENS_LOST_IN_CHECKPOINT, Scenario::LostResponses, 0),
+    rare(17, partition::TOKENS_LOST_AT_START, Scenario::LostResponses, 0),
     row(2, partition::ANSWERED_BEFORE_CHOSEN, 0),
     row(17, partition::CONDITION_ON_APPLIED, 0),
     row(17, partition::LATCH_NOT_HELD, 3),
-    row(16, partition::UNCHOSEN_REVEALED, 23),
-    row(18, storage::INSTALLED_UNFLIPPED, 18),
-    row(19, storage::DURABLE_MARK_IGNORED, 87),
-    row(19, storage::CUT_TAKEN_FOR_DAMAGE, 24),
-    row(21, storage::PAGE_UNCHECKED, 5),
-    row(22, storage::FAILED_APPEND_PASSED_OVER, 26),
-    row(1, storage::ACKNOWLEDGED_UNFLUSHED, 3),
+    rare(16, partition::UNCHOSEN_REVEALED, Scenario::Isolation, 0),
+    rare(18, storage::INSTALLED_UNFLIPPED, Scenario::PowerCuts, 0),
+    rare(19, storage::DURABLE_MARK_IGNORED, Scenario::CorruptWal, 0),
+    rare(19, storage::CUT_TAKEN_FOR_DAMAGE, Scenario::PowerCuts, 0),
+    rare(21, storage::PAGE_UNCHECKED, Scenario::CorruptPages, 0),
+    rare(22, storage::FAILED_APPEND_PASSED_OVER, Scenario::FailedAppends, 0),
+    rare(1, storage::ACKNOWLEDGED_UNFLUSHED, Scenario::PowerCuts, 0),
     row(0, storage::MARK_OVERRUN, 0),
     row(0, partition::LATE_DROP_OBEYED, 7),
     row(24, partition::SERVES_AFTER_SPLIT, 1),
     row(24, partition::OUTCOMES_LOST_IN_SPLIT, 7),
     row(24, partition::CLOCK_LOST_IN_SPLIT, 9),
-    row(24, storage::SPLIT_RECORD_IGNORED, 9),
-    row(0, control::TOLD_ONCE, 263),
+    rare(24, storage::SPLIT_RECORD_IGNORED, Scenario::Splits, 0),
+    rare(0, control::TOLD_ONCE, Scenario::Metadata, 0),
     row(0, control::HASH_NOT_COMPARED, 0),
     row(0, OLDER_ANSWER_TAKEN, 0),
     row(0, caller::HIT_NOT_ASKED, 0),
@@ -124,12 +140,12 @@ pub static TABLE: [Row; 71] = [
     archived(archive::ENTRY_LEFT_OUT, 0),
     archived(archive::PARENT_FORGOTTEN, 1),
     archived(partition::MADE_EMPTY, 0),
-    row(0, service::KEY_NOT_FORWARDED, 0),
-    row(0, service::ABSENT_CHILD_SKIPPED, 0),
-    row(0, service::RANGE_ENDS_AT_SPLIT, 0),
-    row(0, service::WRITE_NOT_CHARGED, 0),
-    row(0, service::TABLE_QUOTA_IGNORED, 0),
-    row(0, service::THROTTLED_WRITE_APPLIED, 0),
+    rare(0, service::KEY_NOT_FORWARDED, Scenario::Splits, 0),
+    rare(0, service::ABSENT_CHILD_SKIPPED, Scenario::Splits, 0),
+    rare(0, service::RANGE_ENDS_AT_SPLIT, Scenario::Splits, 0),
+    rare(0, service::WRITE_NOT_CHARGED, Scenario::PartitionLimit, 0),
+    rare(0, service::TABLE_QUOTA_IGNORED, Scenario::TableLimit, 0),
+    rare(0, service::THROTTLED_WRITE_APPLIED, Scenario::PartitionLimit, 0),
     disaster(partition::LOCAL_CLOCK_TRUSTED, 0),
     disaster(control::CUT_BY_WALL_CLOCK, 0),
     disaster(partition::CLOSED_WHILE_PREPARED, 0),

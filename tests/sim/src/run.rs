@@ -23,6 +23,7 @@ use crate::focus::Focus;
 use crate::harm::{Harm, HarmKind};
 use crate::machine::Crash;
 use crate::operator::{OPERATOR_EVERY_NS, Operator};
+use crate::scenario::Scenario;
 use crate::seen::Counts;
 use crate::swarm::Swarm;
 use crate::violation::{Failure, Violation};
@@ -120,6 +121,8 @@ pub struct Plan {
     pub has_duties: bool,
     /// What it has much of then, in place of what the seed draws.
     pub focus: Option<Focus>,
+    /// Replaces the cluster size and the faults that the seed draws.
+    pub scenario: Option<Scenario>,
     /// Whether an archive is kept and a table made of it, also if that would not be so in this seed.
     pub archives: bool,
     /// Whether the run ends with the loss of the cluster, even if this seed would not.
@@ -172,19 +175,26 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         throttle: Throttle::None,
     };
     let (mut swarm, mut workload) = (Swarm::draw(&mut random), Workload::draw(&mut random));
+    swarm.suit(&shape);
+    shape.throttle = match plan.seed % THROTTLED_EVERY {
+        3 => Scenario::PARTITION_LIMIT,
+        11 => Scenario::TABLE_LIMIT,
+        _ => Throttle::None,
+    };
+    if let Some(scenario) = plan.scenario {
+        scenario.apply(&mut shape, &mut swarm, &mut workload);
+    }
     if plan.calm_network {
         (swarm.drop, swarm.duplicate, swarm.delay) = (0, 0, 0);
     }
-    swarm.suit(&shape);
-    let plan = &Plan { disaster: disaster::begin::<C>(plan, &mut shape, &mut swarm), ..plan.clone() };
+    let disaster = plan.scenario.is_none() && disaster::begin::<C>(plan, &mut shape, &mut swarm);
+    let plan = &Plan { disaster, ..plan.clone() };
     let focus = duties::begin::<C>(plan, &mut shape, &mut swarm, &mut workload);
     let archive = archive::begin::<C>(plan, &mut shape, &mut swarm);
     // Background workers write without limits, so runs that have them are not throttled.
-    shape.throttle = match plan.seed % THROTTLED_EVERY {
-        3 if shape.items.is_none() => Throttle::Partition(40),
-        11 if shape.items.is_none() => Throttle::Table(30),
-        _ => Throttle::None,
-    };
+    if shape.items.is_some() {
+        shape.throttle = Throttle::None;
+    }
     workload.clients = workload.clients.min(plan.clients_max.unwrap_or(u64::MAX));
     let splits_max = plan.splits_max.unwrap_or(shape.partitions);
     let mut world = World::new(shape, archive, swarm, random, plan.mistakes, plan.tracing);

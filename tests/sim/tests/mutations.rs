@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
+use evenkeel_sim::Plan;
 use evenkeel_sim::mutation::{Row, TABLE};
 use evenkeel_sim::replicas::Replicas;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,10 +19,16 @@ const SEEDS_MAX: u64 = 1_000;
 /// The first seed that finds a mistake, and what it says.
 fn find(row: &'static Row, long: bool) -> Option<(u64, String)> {
     let known = (!long).then_some(row.seed);
-    known
+    let (seed, violation) = known
         .into_iter()
         .chain(0..SEEDS_MAX)
-        .find_map(|seed| Some((seed, Replicas::run(&row.plan(seed)).err()?.violation.to_string())))
+        .find_map(|seed| Some((seed, Replicas::run(&row.plan(seed)).err()?.violation.to_string())))?;
+    // The sweep of ordinary seeds does not cover scenarios.
+    if row.scenario.is_some() {
+        let baseline = Replicas::run(&Plan { mistakes: &[], ..row.plan(seed) });
+        baseline.unwrap_or_else(|failure| panic!("{:?} fails without a mutant: {failure}", row.scenario));
+    }
+    Some((seed, violation))
 }
 
 #[test]

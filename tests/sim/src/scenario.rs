@@ -1,0 +1,78 @@
+//! Scenarios: small clusters with only the few faults that one rare path needs.
+//!
+//! An ordinary seed spreads its faults over about thirty kinds, so some mutants survive hundreds of seeds. In its
+//! scenario a mutant dies within a few, and a new seed is found quickly when a change shifts the schedule.
+
+use crate::client::Workload;
+use crate::cluster::{REPLICAS, Shape, Throttle};
+use crate::swarm::{News, Swarm};
+
+/// The faults that a run concentrates on. Nodes crash in all of them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+pub enum Scenario {
+    /// Disks restored from older copies.
+    OldDisks,
+    /// Corrupt WAL frames.
+    CorruptWal,
+    /// Corrupt pages.
+    CorruptPages,
+    /// Failed WAL appends.
+    FailedAppends,
+    /// Power cuts while disks are slow.
+    PowerCuts,
+    /// Paused machines.
+    Pauses,
+    /// Leader changes while writes are in flight and being retried.
+    Failovers,
+    /// Lost responses, so that old writes are retried on restarted or new leaders.
+    LostResponses,
+    /// Conditional writes on leaders that are cut off.
+    Isolation,
+    /// Nodes that are lost and replaced.
+    Replacements,
+    /// Partition splits.
+    Splits,
+    /// Metadata servers that restart and hear only from leaders.
+    Metadata,
+    /// A low throughput limit per partition.
+    PartitionLimit,
+    /// A low throughput limit of the table.
+    TableLimit,
+}
+
+impl Scenario {
+    pub(crate) const PARTITION_LIMIT: Throttle = Throttle::Partition(40);
+    pub(crate) const TABLE_LIMIT: Throttle = Throttle::Table(30);
+
+    /// Replaces what the seed has drawn.
+    pub(crate) fn apply(self, shape: &mut Shape, swarm: &mut Swarm, workload: &mut Workload) {
+        let has_spares = matches!(self, Scenario::Replacements | Scenario::Metadata);
+        let nodes = if has_spares { 2 * REPLICAS } else { REPLICAS };
+        (shape.nodes, shape.cores, shape.partitions) = (nodes, 1, nodes);
+        *swarm = Swarm { fault_pause_ns: 300_000_000, ..Swarm::calm() };
+        shape.throttle = Throttle::None;
+        workload.restless = matches!(self, Scenario::Failovers | Scenario::LostResponses);
+        workload.think_ns_max = workload.think_ns_max.max(40_000_000);
+        match self {
+            Scenario::OldDisks => swarm.old_copies = true,
+            Scenario::CorruptWal => (swarm.rotten_frames, swarm.fault_pause_ns) = (true, 100_000_000),
+            Scenario::CorruptPages => (swarm.rotten_pages, shape.cache_bytes) = (true, 8 * 1024),
+            Scenario::FailedAppends => swarm.failed_appends = true,
+            Scenario::PowerCuts => {
+                (swarm.power_cuts, swarm.mass_crashes, swarm.slow_disks) = (true, true, true)
+            }
+            Scenario::Pauses => swarm.pauses = true,
+            Scenario::Failovers => (swarm.transfers, swarm.slow_disks, workload.increments) = (true, true, 5),
+            Scenario::LostResponses => (swarm.mutes, swarm.transfers, workload.increments) = (true, true, 5),
+            Scenario::Isolation => (swarm.isolation, workload.conditional, shape.keys) = (true, 5, 1),
+            Scenario::Replacements => (swarm.emptied_disks, swarm.late_drops) = (true, true),
+            Scenario::Splits => (swarm.splits, shape.keys) = (true, 6),
+            Scenario::Metadata => {
+                (swarm.metadata, swarm.news, swarm.drop) = (true, News::Told, 50_000);
+                (swarm.splits, shape.keys) = (true, 6);
+            }
+            Scenario::PartitionLimit => shape.throttle = Scenario::PARTITION_LIMIT,
+            Scenario::TableLimit => shape.throttle = Scenario::TABLE_LIMIT,
+        }
+    }
+}
