@@ -81,6 +81,18 @@ fn write_wrapper(data: &Path, faketime: &str) -> PathBuf {
     path
 }
 
+async fn start_node(cluster: &mut Cluster, node: usize, wrapper: &Path) {
+    cluster.start_again(node, wrapper).await;
+    let pid = cluster.node_pids()[node];
+    let maps = fs::read_to_string(format!("/proc/{pid}/maps"));
+    assert!(maps.is_ok_and(|maps| maps.contains("libfaketime")), "libfaketime is not loaded");
+    // Some versions of libfaketime create these, and a killed process would leave them behind.
+    for name in ["faketime_shm", "sem.faketime_sem"] {
+        let _ = fs::remove_file(format!("/dev/shm/{name}_{pid}"));
+    }
+    cluster.until_whole().await;
+}
+
 async fn create_table(cluster: &Cluster, table: &str) {
     cluster.http().await.create_table(table, &[("id", "S")]).await;
     protect(&cluster.client.within(CUT_WITHIN), table).await;
@@ -97,10 +109,7 @@ impl Source {
         for node in 0..ROUTER {
             set_clock(data, node, 0);
             cluster.stop(node).await;
-            cluster.start_again(node, &node_program).await;
-            cluster.until_whole().await;
-            let maps = fs::read_to_string(format!("/proc/{}/maps", cluster.node_pids()[node]));
-            assert!(maps.is_ok_and(|maps| maps.contains("libfaketime")), "{faketime} is not loaded");
+            start_node(&mut cluster, node, &node_program).await;
         }
         let tables = vec!["permanent".to_owned(), "temporary".to_owned()];
         // The idle table must not hold the restore point back.
@@ -135,8 +144,7 @@ impl Source {
             Fault::KillNode => {
                 self.cluster.kill(node).await;
                 self.observe().await;
-                self.cluster.start_again(node, &self.node_program).await;
-                self.cluster.until_whole().await;
+                start_node(&mut self.cluster, node, &self.node_program).await;
             }
             Fault::ClockJump(offset_seconds) => {
                 let (began_ms, half) = (now_ms(), Duration::from_millis(500 + self.random.below(1000)));
