@@ -72,11 +72,12 @@ async fn the_archive_and_the_backup_of_564a2dec_restore_from_the_store_alone() {
     let dev = Dev::start(new.path());
     let done = dev.json_of(&["restore", "cluster", "--url", &url]);
     assert_eq!([&done["users"], &done["tables"], &done["backups"]], [1, 5, 1], "{done}");
-    let (http, orders) = (&mut dev.http().await, orders());
+    let orders = orders();
     // The cluster was killed before it uploaded the last 400 orders. Only the archive of their global index has them.
     let archived = &expected(COMMIT) - &lines(&orders[600..]);
     assert_same(&found(&dev).await, &archived, "in the restored cluster");
     dev.text_of(&["restore", "backup", "first-600", "restored", "--url", &url]);
+    let http = &mut dev.http().await;
     check_indexes(http, &orders[..600]).await;
     assert_same(&items_of(http, "restored", TABLE).await, &lines(&orders[..600]), "in the backup");
 }
