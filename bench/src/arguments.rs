@@ -1,4 +1,4 @@
-//! What `evenkeel bench` is told. No logic, so that help text and defaults are read in one place.
+//! Arguments of `evenkeel bench`. Has no logic, to keep help text and defaults in one place.
 
 use clap::{Args, Command, Subcommand};
 use std::path::PathBuf;
@@ -250,7 +250,7 @@ pub struct FailoverArguments {
     pub(crate) signal: Signal,
 }
 
-/// What is sent to a process that goes.
+/// The signal that stops a process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Signal {
     /// SIGKILL.
@@ -260,7 +260,7 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// As the program `kill` names it.
+    /// The name that `kill` accepts.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Signal::Kill => "KILL",
@@ -268,7 +268,7 @@ impl Signal {
         }
     }
 
-    /// What it means.
+    /// A description for reports.
     pub(crate) fn words(self) -> &'static str {
         match self {
             Signal::Kill => "SIGKILL",

@@ -1,6 +1,6 @@
-//! `evenkeel bench budget`: where the time of a put and of a get goes.
+//! `evenkeel bench budget`: the latency breakdown of a put and a get.
 //!
-//! The same operations are asked at the same rate at each depth, from the disk up to HTTP:
+//! Runs the same operations at the same rate against each layer, from the disk up to HTTP:
 //!
 //! ```text
 //! disk ── log (the engine of one shard) ──┐
@@ -8,12 +8,11 @@
 //!         core (a bare echo over QUIC) ───┘
 //! ```
 //!
-//! With each get the native client also asks where the item is. In the cluster that is started for this, the core that has
-//! the item knows, and both answers come in one datagram. Where others serve metadata, two cores are asked at once. So there
-//! is a double echo of that shape beside the single one.
+//! The native client sends a route lookup with each get. In the benchmark's own cluster, the item's core serves both,
+//! in one datagram. With separate metadata servers, two cores are queried concurrently; a double echo models that case.
 //!
-//! What a depth takes beyond those that it stands on is its own part. For percentiles that is only a hint: the slowest
-//! operations of two depths need not be the same ones.
+//! A layer's overhead is its latency minus that of the layers below. For percentiles this is approximate, since the
+//! slowest operations may differ between layers.
 
 mod depths;
 
@@ -31,9 +30,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const RATE_MAX: f64 = 100_000.0;
-/// Processor time of the client for a put, as a part of that of the servers.
+/// Client CPU time per put, relative to the servers'.
 const CLIENT_TO_SERVERS_MAX: f64 = 0.2;
-/// The tail of gets, as a multiple of that of an echo.
+/// Tail latency of gets, relative to an echo.
 const GETS_TO_ECHO_MAX: f64 = 1.5;
 
 /// Arguments of `evenkeel bench budget`.
@@ -86,7 +85,7 @@ pub fn run(arguments: &BudgetArguments) -> Result<(), BenchError> {
             let cluster = LocalCluster::start(LocalConfig { processes: true, ..config })?;
             let goals = Goal::of_cluster(&cluster, &arguments.access).into();
             let measured = measure(directory.path(), goals, arguments);
-            // What went wrong first is told, not what that led to.
+            // Report the first error, not its consequences.
             let stopped = cluster.stop();
             let measured = measured?;
             stopped?;
@@ -122,14 +121,14 @@ struct Budget {
     kind: Kind,
     disk: Cost,
     log: Cost,
-    /// The echo, and for gets the double one that stands on it.
+    /// The single echo, plus the double echo for gets.
     cores: Vec<Cost>,
-    /// What was asked from outside. Each stands on the one before, and the first one on the log and the single echo.
+    /// Client-facing layers. Each builds on the previous one, the first on the WAL and the single echo.
     goals: Vec<Cost>,
 }
 
 impl Budget {
-    /// Each depth, with the part of its p99 that is its own.
+    /// Each layer with its own contribution to p99.
     fn rows(&self) -> Vec<(&Cost, f64)> {
         // The items of gets are in memory.
         let below_log = if self.kind == Kind::Put { self.disk.p99_us } else { 0.0 };
@@ -179,7 +178,7 @@ impl fmt::Display for Budget {
     }
 }
 
-/// What the native client aims at, where it was measured.
+/// The native client's performance goals, where measured.
 fn aims(puts: &Budget, gets: &Budget) -> Vec<Aim> {
     let mut aims = Vec::new();
     if let Some(put) = puts.goals.first()

@@ -1,6 +1,6 @@
-//! `evenkeel bench disk`: what the disk beneath a directory can do for a node, and what follows for puts and gets.
+//! `evenkeel bench disk`: a disk's performance, and what it implies for puts and gets.
 //!
-//! Appends are made as a node's log makes them. Reads are plain ones, past the page cache.
+//! Appends work as in a node's WAL. Reads use plain direct I/O.
 
 use crate::engine::{Blocks, Latencies};
 use crate::error::BenchError;
@@ -17,11 +17,11 @@ use std::time::Duration;
 
 const SMALL_BYTES: usize = 4 << 10;
 const LARGE_BYTES: usize = 64 << 10;
-/// Size of the file that is read: more than a device keeps in its own memory.
+/// Size of the file to read; larger than a device's cache.
 const READ_FROM_BYTES: u64 = 256 << 20;
 const READERS: u64 = 32;
 const MIB: f64 = 1024.0 * 1024.0;
-/// Puts of 1 KiB that a large frame of the log holds, with their headers.
+/// 1 KiB puts per large WAL frame, including headers.
 const PUTS_PER_LARGE_FRAME: f64 = 60.0;
 
 /// Arguments of `evenkeel bench disk`.
@@ -58,19 +58,19 @@ pub fn run(arguments: &DiskArguments) -> Result<(), BenchError> {
 #[derive(Clone, Debug, Serialize)]
 struct Row {
     name: &'static str,
-    /// How much is read or written at a time; nothing for a flush.
+    /// I/O size; `None` for a sync.
     bytes: Option<usize>,
     in_flight: u64,
     p50_us: f64,
     p99_us: f64,
     p999_us: f64,
     max_us: f64,
-    /// Nothing for what was only measured in turn with something else.
+    /// `None` if measured interleaved with another operation.
     per_second: Option<f64>,
 }
 
 impl Row {
-    /// One at a time. What went wrong is an error, because the rest would be no figures of a disk.
+    /// A row for queue depth 1. Any failed operation invalidates the measurement and is an error.
     fn of(name: &'static str, bytes: Option<usize>, measured: &Measured) -> Result<Row, BenchError> {
         if let Some(reason) = measured.faults().into_iter().next() {
             return Err(BenchError::Phase { phase: name, reason });
@@ -89,7 +89,7 @@ impl Row {
 /// What was measured.
 #[derive(Debug, Serialize)]
 struct Report {
-    /// How appends become durable, as the disk's self-test chose.
+    /// The sync strategy that the disk self-test chose.
     sync_strategy: String,
     small_append: Row,
     large_append: Row,

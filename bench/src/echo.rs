@@ -1,8 +1,6 @@
-//! The floor under every request: frames echoed by a core's endpoint, asked by a quinn client.
+//! The transport baseline: a quinn client sends frames, and a core's endpoint echoes them immediately.
 //!
-//! Only the transport is measured: the core answers each frame at once. The client runs on one
-//! thread, like the native client, and sends the next frames as soon as answers arrive. Both sides
-//! check frames as usual.
+//! The client is single-threaded, like the native client, and runs a closed loop. Both sides validate frames as usual.
 
 use crate::error::BenchError;
 use crate::load;
@@ -31,13 +29,13 @@ use tokio::sync::oneshot;
 const PHASE: &str = "echo";
 /// Bytes of a request's body, about the size of a get.
 pub const ASKED_BYTES: usize = 128;
-/// Bytes of an answer's body, about the size of an item.
+/// Response body size, about that of an item.
 pub const ANSWER_BYTES: usize = 1024;
-/// Bytes of the answer to a look-up: the row of a table, a partition, and the addresses of three nodes.
+/// Size of a lookup response: a table row, a partition and three node addresses.
 pub const LOOKED_UP_BYTES: usize = 640;
-/// As the native client's connections.
+/// The same as in the native client.
 const DATAGRAM_BYTES_MAX: u16 = 1452;
-/// Pieces of a stream taken from the connection at once.
+/// Stream chunks per read.
 pub const CHUNKS_PER_READ: usize = 32;
 
 struct Pem {
@@ -55,7 +53,7 @@ impl Pem {
     }
 }
 
-/// An echoing core and what is needed to ask it.
+/// An echo server on one core, and its client configuration.
 pub struct Echo {
     address: SocketAddr,
     answer_bytes: usize,
@@ -65,7 +63,7 @@ pub struct Echo {
 }
 
 impl Echo {
-    /// Starts the core, whose answers have bodies of this size; identities are made in `directory`.
+    /// Starts the core, with response bodies of `answer_bytes`. Creates certificates in `directory`.
     ///
     /// # Errors
     /// The core could not be started.
@@ -119,12 +117,12 @@ impl Echo {
             .map_err(|reason: String| fault(reason))
     }
 
-    /// Ends the core.
+    /// Stops the core.
     ///
     /// # Errors
-    /// If the core had ended with a fault.
+    /// If the core had failed.
     pub fn stop(self) -> Result<(), BenchError> {
-        // A core that has ended does not receive this; joining it tells why.
+        // Fails if the core has exited; the join reports why.
         let _ = self.stop.send(());
         let ended = self.core.join().map_err(BenchError::in_phase(PHASE))?;
         ended.map_err(BenchError::in_phase(PHASE))
@@ -165,13 +163,13 @@ async fn serve(
     let endpoint = Endpoint::bind(&core, config).map_err(|error| error.to_string())?;
     core.spawn(endpoint.run(handler));
     bound.send(endpoint.local_addr()).map_err(|error| error.to_string())?;
-    // Ends with a message, or when nobody is left to send one.
+    // Completes on a message or when the sender is dropped.
     let _ = stopped.await;
     endpoint.shutdown().await;
     Ok(())
 }
 
-/// Asks on one stream and counts the answers, which come in order.
+/// Sends requests on one stream and counts the responses, which arrive in order.
 struct Asker {
     send: SendStream,
     receive: RecvStream,

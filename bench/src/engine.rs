@@ -1,12 +1,11 @@
-//! `evenkeel bench engine`: the storage engine of one shard beside other engines, and the floors beneath them all.
+//! `evenkeel bench engine`: compares one shard's storage engine with other engines and the raw disk.
 //!
 //! ```text
 //! load ── for each round: puts, gets, scan ── merges ── overwrites ── (killed) ── restart
 //! ```
 //!
-//! All engines do a step one after the other before the next step begins, so that a machine whose speed drifts
-//! affects all of them. Each step runs in a process of its own ([`steps`]). If the kernel lets this process make
-//! control groups, one bounds the page cache of each of the other engines.
+//! All engines run a step before the next step begins, so that machine drift affects all alike. Each step has its own
+//! process ([`steps`]). Where permitted, a cgroup limits each peer engine's page cache.
 
 mod children;
 mod figures;
@@ -26,7 +25,7 @@ use floors::Floors;
 use std::path::Path;
 pub(crate) use steps::{Data, Latencies, Outcome, Step};
 
-/// This store's engine among the engines.
+/// The name of our engine.
 pub(crate) const OWN: &str = "evenkeel";
 /// All engines that can be compared.
 pub(crate) const ENGINES: [&str; 5] = [OWN, "rocksdb", "lmdb", "redb", "fjall"];
@@ -41,12 +40,12 @@ const ITEMS_PER_WARMING_GET: u64 = 256;
 const MEMORY_PER_WARM_ITEM: u64 = 64 << 10;
 const WARM_GETS_MAX: u64 = 1 << 32;
 
-/// Memory in the quick form.
+/// Memory in quick mode.
 const QUICK_MEMORY_MIB: u64 = 16;
 const QUICK_SECONDS: f64 = 0.5;
 const QUICK_OVERWRITE_SECONDS: f64 = 3.0;
 
-/// Everything measured of one engine.
+/// All results of one engine.
 #[derive(Debug, Default, serde::Serialize)]
 struct Measured {
     load: Outcome,
@@ -111,7 +110,7 @@ pub(crate) fn run(arguments: &EngineArguments) -> Result<(), BenchError> {
     }
 }
 
-/// What is run.
+/// The run's parameters.
 struct Plan {
     engines: Vec<String>,
     settings: Settings,
@@ -204,7 +203,7 @@ fn draw(file: &Path, report: &Report, children: &[Child], measured: &[Measured])
         .iter()
         .zip(measured)
         .map(|(child, measured)| {
-            // The last second is not a whole one.
+            // The last second is partial.
             let seconds = measured.overwrite.timeline.split_last().map_or(&[][..], |(_, whole)| whole);
             let points = seconds.iter().enumerate().map(|(second, puts)| (second as f64, *puts as f64));
             Series { name: child.engine.clone(), points: points.collect() }

@@ -1,4 +1,4 @@
-//! Why a bench could not measure, or measured something that is wrong.
+//! Benchmark errors.
 
 use crate::results::report::printable;
 use evenkeel_local::LocalError;
@@ -12,7 +12,7 @@ pub(crate) const PEERS_MANIFEST: &str = "bench/peers/Cargo.toml";
 /// Why a bench did not finish.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// An argument that makes no sense.
+    /// An invalid argument.
     #[error("{flag}: {reason}")]
     Argument {
         /// The flag.
@@ -20,12 +20,12 @@ pub enum BenchError {
         /// What is wrong with it.
         reason: String,
     },
-    /// No directory for the run's files.
+    /// The working directory could not be created.
     #[error("temporary directory under {}: {source}", path.display())]
     Directory {
-        /// Under which directory.
+        /// The parent directory.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
     /// A file could not be read.
@@ -33,13 +33,13 @@ pub enum BenchError {
     File {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
     /// The cluster did not start or stop.
     #[error(transparent)]
     Cluster(#[from] LocalError),
-    /// The identities for the echo could not be made.
+    /// The echo certificates could not be created.
     #[error(transparent)]
     Certificates(#[from] CertificateError),
     /// The HTTP target is misconfigured.
@@ -51,50 +51,50 @@ pub enum BenchError {
     /// A phase could not be run at all.
     #[error("{phase}: {reason}")]
     Phase {
-        /// Which.
+        /// The phase.
         phase: &'static str,
-        /// Why.
+        /// The cause.
         reason: String,
     },
     /// A step of an engine's bench could not be run.
     #[error("{engine}, step {step}: {reason}")]
     Engine {
-        /// Which engine.
+        /// The engine.
         engine: String,
-        /// Which step.
+        /// The step.
         step: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Engines were asked for that have no program.
+    /// The binary for the requested peer engines is missing.
     #[error("NOT RUN: {}: {}, or exclude them with --engines", engines.join(", "), BenchError::build(file, PEERS_MANIFEST))]
     PeersMissing {
-        /// Which.
+        /// The engines.
         engines: Vec<String>,
-        /// Where their program should be.
+        /// The binary's expected path.
         file: PathBuf,
     },
-    /// The check found figures that cannot be trusted.
+    /// The results failed validation.
     #[error("check failed: {}", faults.join("; "))]
     Check {
-        /// All that is wrong.
+        /// All failed checks.
         faults: Vec<String>,
     },
 }
 
 impl BenchError {
-    /// What to do if a program of a package outside the workspace is missing.
+    /// Build instructions for a missing binary from outside the workspace.
     pub(crate) fn build(file: &Path, manifest: &str) -> String {
         let file = file.display();
         format!("{file} not found; build it with `cargo build --release --manifest-path {manifest}`")
     }
 
-    /// A function that names the phase in which something went wrong.
+    /// Returns a function that tags an error with its phase.
     pub(crate) fn in_phase<E: std::fmt::Display>(phase: &'static str) -> impl Fn(E) -> BenchError {
         move |error| BenchError::Phase { phase, reason: error.to_string() }
     }
 
-    /// The same for errors with words of a target, which may be anything.
+    /// Like `in_phase`, for errors that contain untrusted text from a target.
     pub(crate) fn of_target<E: std::fmt::Display>(phase: &'static str) -> impl Fn(E) -> BenchError {
         move |error| BenchError::Phase { phase, reason: printable(&error.to_string()) }
     }

@@ -1,8 +1,8 @@
-//! `evenkeel bench failover`: one failover, as clients see it, with a picture.
+//! `evenkeel bench failover`: measures and plots one failover as clients observe it.
 //!
-//! Three nodes and a router, each a process, and writers that write to one partition. The node that leads it is
-//! killed (SIGKILL) or told to stop; the cluster starts it again a second later, as a service manager would. The
-//! gap is the longest time without a successful write.
+//! Runs three nodes and a router as processes, with writers on one partition. The leader's node is killed (SIGKILL) or
+//! stopped gracefully, and restarted a second later, as by a service manager. The gap is the longest time without a
+//! successful write.
 
 use crate::arguments::{FailoverArguments, Signal};
 use crate::error::BenchError;
@@ -29,7 +29,7 @@ const AFTER: Duration = Duration::from_secs(7);
 /// Writes are counted in intervals of this length.
 const TURN: Duration = Duration::from_millis(100);
 
-/// Runs it, prints the gap, and draws the picture if a file for it is named.
+/// Runs the benchmark, prints the gap, and writes the plot if requested.
 ///
 /// # Errors
 /// See [`BenchError`].
@@ -39,7 +39,7 @@ pub fn run(arguments: &FailoverArguments) -> Result<(), BenchError> {
     let config = LocalConfig { processes: true, ..LocalConfig::measured(directory.path().to_owned()) };
     let cluster = LocalCluster::start(config)?;
     let seen = look(&cluster, arguments.signal);
-    // Reports the first fault, not those that follow from it.
+    // Report the first error, not its consequences.
     let stopped = cluster.stop();
     let successes = seen?;
     stopped?;
@@ -58,7 +58,7 @@ pub fn run(arguments: &FailoverArguments) -> Result<(), BenchError> {
     }
 }
 
-/// Kills or stops the leader of a partition while writes to it go on; yields the successful writes, by time.
+/// Kills or stops a partition's leader under write load. Returns the successful writes in time order.
 fn look(cluster: &LocalCluster, signal: Signal) -> Result<Vec<Success>, BenchError> {
     let config = native::config(&cluster.client_file())?;
     native::prepare(&config, &Arc::new(Versions::new()))?;

@@ -1,7 +1,7 @@
-//! The floor under every durable write: frames appended to a log file through the driver's own disk.
+//! The baseline for durable writes: raw appends through the driver's disk.
 //!
-//! The file is filled with zeros first, as the log's segments are, and written with the strategy that
-//! the disk's self-test chooses, as a node's log is. Nothing here knows the log's format.
+//! Like a WAL segment, the file is zero-filled first and uses the sync strategy that the disk self-test chooses. The
+//! WAL format is not involved.
 
 use crate::error::BenchError;
 use crate::machine;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 const PHASE: &str = "log floor";
 const SEGMENT: FileId = FileId::Segment(1);
-/// As large as the segments of the cluster that is measured beside it.
+/// The segment size of the cluster being compared.
 const SEGMENT_BYTES: u64 = 8 << 20;
 
 /// Measures appends of frames of one size, one at a time. Without a strategy, the self-test chooses.
@@ -31,8 +31,7 @@ pub fn measure(
     })
 }
 
-/// Measures appends at a rate: when one is due, the one before has ended long ago, if the disk can keep up. Without a
-/// strategy, the self-test chooses.
+/// Measures paced appends, so that a fast enough disk is idle before each. Without a strategy, the self-test chooses.
 ///
 /// # Errors
 /// As [`measure`].
@@ -48,18 +47,17 @@ pub fn measure_at(
     })
 }
 
-/// Measures writes of one block that may be in a volatile cache afterwards, and the flushes that make them durable, in
-/// turn.
+/// Separately measures alternating single-block writes and the syncs that make them durable.
 ///
 /// # Errors
 /// As [`measure`].
 pub fn measure_parts(directory: PathBuf, lasts: Duration) -> Result<(Measured, Measured), BenchError> {
-    // The strategy is one of appends, which are not used here; choosing it would take time.
+    // The strategy affects only appends, which are unused here, so skip the self-test.
     let strategy = Some(SyncStrategy::Linked);
     with_disk(directory, strategy, move |_, disk| async move { write_and_flush(&disk, lasts).await })
 }
 
-/// Does something with a disk that has one segment of a log, on a core of its own.
+/// Runs `work` on a dedicated core, with a disk that has one WAL segment.
 fn with_disk<T, Work>(
     directory: PathBuf,
     strategy: Option<SyncStrategy>,

@@ -1,9 +1,8 @@
-//! `evenkeel bench front`: whether large requests delay small ones of other connections.
+//! `evenkeel bench front`: whether large requests delay small ones on other connections.
 //!
-//! GetItem on a few connections is measured alone, and while another connection sends the largest
-//! requests a few times a second: Scans of whole pages, or batches of 25 items near the limit of a
-//! request. On a machine with few processors all of them also compete for those, and the figures include
-//! that.
+//! Measures GetItem on a few connections, alone and while another connection sends a few large requests per second:
+//! full-page Scans, or 25-item batches near the request size limit. On small machines the results include CPU
+//! contention.
 
 use crate::arguments::FrontArguments;
 use crate::error::BenchError;
@@ -24,11 +23,11 @@ use std::time::{Duration, Instant};
 const PHASE: &str = "front";
 /// Connections that get items, so that every worker of the router has some.
 const CONNECTIONS: u32 = 8;
-/// Items of the batches, each of this many numbers.
+/// Items per batch, and numbers per item.
 const BATCH_ITEMS: u32 = 25;
 const BATCH_ITEM_NUMBERS: u32 = 35_000;
 
-/// What another connection does meanwhile.
+/// The background load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Beside {
     Nothing,
@@ -100,7 +99,7 @@ fn measure(cluster: &LocalCluster, arguments: &FrontArguments) -> Result<Vec<Vec
     Ok(measured)
 }
 
-/// Sends large requests until it is over; yields how many were answered.
+/// Sends large requests until `over` is set. Returns the number completed.
 fn keep_busy(address: SocketAddr, beside: Beside, over: &AtomicBool) -> Result<u32, BenchError> {
     let (target, body, every) = match beside {
         Beside::Nothing => return Ok(0),
@@ -123,7 +122,7 @@ fn keep_busy(address: SocketAddr, beside: Beside, over: &AtomicBool) -> Result<u
     Ok(answered)
 }
 
-/// A BatchWriteItem of items that take long to read and to write: many small numbers.
+/// A BatchWriteItem that is expensive to parse and encode: many small numbers.
 fn batch() -> String {
     let numbers: Vec<String> =
         (0..BATCH_ITEM_NUMBERS).map(|number| format!("{{\"N\":\"{number}\"}}")).collect();

@@ -1,8 +1,7 @@
-//! `evenkeel bench heal`: what becomes of a cluster whose nodes are lost for good, and what clients see of it.
+//! `evenkeel bench heal`: recovery from permanent node loss, and its impact on clients.
 //!
-//! Six nodes, two in each of three zones, and a router, each a process. Clients read and write all the time, at a fixed
-//! rate. A node is killed and stays away. When the others have made its copies again, a node of another zone is killed.
-//! Both hold the catalogue too.
+//! Runs six nodes in three zones and a router as processes, under a fixed-rate mixed load. One node is killed; once its
+//! replicas are rebuilt, a node in another zone is killed. Both also host the catalogue.
 
 mod recovery;
 mod report;
@@ -38,38 +37,38 @@ const NODES: u16 = 6;
 const ZONES: u16 = 3;
 /// The nodes that are lost, one after the other. They are in different zones.
 const LOST: [u32; 2] = [1, 2];
-/// A node that is down for so long is replaced. No cluster allows less.
+/// Downtime after which a node is replaced; the minimum allowed.
 const REPLACE_AFTER_SECONDS: u32 = 10;
-/// Figures of clients are kept for each turn of this length.
+/// Bucket width of the client statistics.
 const TURN: Duration = Duration::from_secs(1);
 const SEED: u64 = 26;
-/// The share of what the cluster can do that clients ask for, unless they are told otherwise.
+/// Default load, as a fraction of peak throughput.
 const SHARE_OF_MOST: f64 = 1.0 / 3.0;
-/// Operations a second that one thread can begin.
+/// Operations per second that one thread can generate.
 const RATES: RangeInclusive<f64> = 1.0..=100_000.0;
-/// So many items for each partition make sure that none is empty: an empty copy looks like none.
+/// Ensures that no partition is empty: an empty replica looks like a missing one.
 const ITEMS_PER_PARTITION_MIN: f64 = 50.0;
-/// How long everything is looked at after the last copy.
+/// Observation time after the last replica is rebuilt.
 const AFTER: Duration = Duration::from_secs(5);
-/// A run ends by then, however slow its machine is.
+/// Time limit of a run.
 const LASTS_MAX: Duration = Duration::from_secs(29 * 60);
 
 const QUICK_PARTITIONS: u32 = 30;
 const QUICK_GIGABYTES: f64 = 0.05;
 
-/// What is run.
+/// The run's parameters.
 struct Plan {
     partitions: u32,
     items: u32,
-    /// Operations a second, if that is not to be found out.
+    /// Operations per second; `None` to calibrate.
     per_second: Option<f64>,
     /// The nodes that are lost, one after the other.
     lost: &'static [u32],
-    /// How long it takes until merges follow a new load. For so long nothing counts.
+    /// Unmeasured warm-up until flushes reach steady state.
     settling: Duration,
-    /// How long clients are looked at before a node is lost.
+    /// Measurement time before a node is killed.
     before: Duration,
-    /// How long the cluster may take to have three copies of everything.
+    /// Timeout for all partitions to have three replicas.
     patience: Duration,
 }
 
@@ -78,27 +77,27 @@ struct Plan {
 struct Loss {
     node: u32,
     at_seconds: f64,
-    /// How its groups got over it.
+    /// How its groups recovered.
     recovery: Recovery,
     /// How long it took until all partitions had three voters again, if they did.
     voters_after_seconds: Option<f64>,
-    /// The same for three copies.
+    /// Likewise for three full replicas.
     copies_after_seconds: Option<f64>,
 }
 
-/// What a run has shown, besides the figures of clients.
+/// A run's observations, apart from client statistics.
 struct Seen {
     per_second: f64,
-    /// From when on everything was as it should be.
+    /// When the cluster was first fully healthy.
     whole_seconds: f64,
     losses: Vec<Loss>,
     looks: Vec<Look>,
 }
 
-/// Runs it, prints the report, and draws the picture if a file for it is named.
+/// Runs the benchmark, prints the report, and writes the plot if requested.
 ///
 /// # Errors
-/// See [`BenchError`]; [`BenchError::Check`] if the cluster did not heal or gave a wrong answer.
+/// See [`BenchError`]; [`BenchError::Check`] if the cluster did not heal or returned an incorrect response.
 pub fn run(arguments: &HealArguments) -> Result<(), BenchError> {
     let plan = Plan::new(arguments)?;
     let directory = temporary_directory(arguments.data.as_deref())?;
@@ -111,7 +110,7 @@ pub fn run(arguments: &HealArguments) -> Result<(), BenchError> {
         ..LocalConfig::measured(directory.path().to_owned())
     })?;
     let measured = measure(&cluster, &plan);
-    // Reports the first fault, not those that follow from it.
+    // Report the first error, not its consequences.
     let stopped = cluster.stop();
     let report = measured?;
     stopped?;
@@ -162,7 +161,7 @@ impl Plan {
     }
 }
 
-/// Fills the cluster, then loses its nodes under load.
+/// Preloads the cluster, then kills nodes under load.
 fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
     let config = native::config(&cluster.client_file())?;
     let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
@@ -177,15 +176,15 @@ fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
         let looks = Looks::start(config.clone(), began).map_err(BenchError::in_phase(PHASE))?;
         Ok::<_, BenchError>(Run { cluster, plan, began, ends, looks })
     };
-    // Two copies are enough for a put, so third ones may have fallen behind. While they catch up, the cluster can do less.
+    // A put needs only two replicas, so the third may lag. Its catch-up reduces throughput.
     let mut filled = watched(Instant::now())?;
     let whole = runtime.block_on(filled.until_whole())?;
     println!("all replicas are in sync {:.0} s later", whole.as_secs_f64());
-    // Looks go on meanwhile, as they will later: what they take of the machine is not there for clients.
+    // Keep polling during calibration, because polling will also use capacity later.
     let per_second = match plan.per_second {
         Some(per_second) => per_second,
         None => {
-            // At first puts only fill memory. What the cluster keeps up with shows when merges have to make room for them.
+            // Puts first only fill the memtables. Sustained throughput shows once flushes must keep up.
             runtime.block_on(traffic.saturate(plan.settling))?;
             runtime.block_on(traffic.saturate(plan.settling))? * SHARE_OF_MOST
         }
@@ -201,7 +200,7 @@ fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
     Ok(report)
 }
 
-/// A cluster that is whole, and what there is to see of it.
+/// A healthy cluster and its monitor.
 struct Run<'a> {
     cluster: &'a LocalCluster,
     plan: &'a Plan,
@@ -211,7 +210,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Loses the nodes while clients go on at this rate.
+    /// Kills the nodes while clients run at this rate.
     async fn under_load(
         mut self,
         traffic: &Rc<Traffic>,
@@ -235,7 +234,7 @@ impl Run<'_> {
         Ok(Seen { per_second, whole_seconds: whole.as_secs_f64(), losses, looks: self.looks.taken })
     }
 
-    /// Yields from when on everything was as it should be, and the losses that followed.
+    /// Returns when the cluster was first healthy, and the losses that followed.
     async fn lose_nodes(&mut self) -> Result<(Duration, Vec<Loss>), BenchError> {
         self.until_whole().await?;
         self.look_on(self.plan.settling).await?;
@@ -246,7 +245,7 @@ impl Run<'_> {
             let loss = self.lose(node).await?;
             losses.push(loss);
             if loss.copies_after_seconds.is_none() {
-                // With a further loss some partitions would have one copy left, and could not go on.
+                // Another loss would leave some partitions with one replica and no quorum.
                 break;
             }
             self.look_on(AFTER).await?;
@@ -254,7 +253,7 @@ impl Run<'_> {
         Ok((whole, losses))
     }
 
-    /// Waits until every partition has three copies that are up to date; yields when that was seen.
+    /// Waits until every partition has three in-sync replicas. Returns the time of that observation.
     async fn until_whole(&mut self) -> Result<Duration, BenchError> {
         let patience = self.plan.patience;
         let Some(whole) = self.until(Duration::ZERO, patience, Groups::are_whole).await? else {
@@ -268,12 +267,12 @@ impl Run<'_> {
         Ok(whole)
     }
 
-    /// Kills a node for good, and waits until the others have made up for it.
+    /// Kills a node permanently and waits for the cluster to heal.
     async fn lose(&mut self, node: u32) -> Result<Loss, BenchError> {
         let (at, patience) = (self.began.elapsed(), self.plan.patience);
         self.cluster.keep_away(node);
         let pid_file = self.cluster.pid_file(node);
-        // On a thread of its own, so that the load keeps its pace.
+        // On another thread, to avoid stalling the load.
         let killed = spawn_blocking(move || send("KILL", &pid_file).map_err(|error| error.to_string())).await;
         killed.map_err(BenchError::in_phase(PHASE))?.map_err(BenchError::in_phase(PHASE))?;
         let (killed_at, until) = (self.began + at, self.moment(at + patience));
@@ -288,13 +287,12 @@ impl Run<'_> {
         })
     }
 
-    /// So long after the beginning, but not later than the run must end.
+    /// The instant `after` the start, capped at the run's deadline.
     fn moment(&self, after: Duration) -> Instant {
         (self.began + after).min(self.ends)
     }
 
-    /// Waits for a look that began at `since` or later and shows what is wanted; yields when it had ended. Yields
-    /// nothing if that takes longer than `patience`.
+    /// Waits for a matching poll started at or after `since`. Returns its end time, or `None` after `patience`.
     async fn until(
         &mut self,
         since: Duration,
@@ -309,7 +307,7 @@ impl Run<'_> {
         Ok(None)
     }
 
-    /// Looks on for a while.
+    /// Keeps polling for this duration.
     async fn look_on(&mut self, lasts: Duration) -> Result<(), BenchError> {
         self.until(self.began.elapsed(), lasts, |_| false).await.map(drop)
     }

@@ -1,8 +1,7 @@
-//! PutItem and GetItem over HTTP/1.1: kept connections, one request at a time on each.
+//! PutItem and GetItem over HTTP/1.1 keep-alive connections, without pipelining.
 //!
-//! The generator shares the processors with the router that it measures, so it does as little as it
-//! can. Requests are made beforehand, and only digits in them are replaced; of an answer only the
-//! status, the length and the body are checked.
+//! The generator shares CPUs with the router, so it does minimal work: it patches digits into prebuilt requests, and
+//! checks only a response's status, length and body.
 
 use crate::error::BenchError;
 use crate::items::{self, Numbers, Template, Versions};
@@ -17,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 const PHASE: &str = "http";
-/// Room for the answers that are expected.
+/// Response buffer capacity.
 const ANSWER_BYTES: usize = 4096;
 const STATUS_OK: &[u8] = b"HTTP/1.1 200 ";
 const HEAD_END: &[u8] = b"\r\n\r\n";
@@ -60,7 +59,7 @@ fn request(address: SocketAddr, operation: Access) -> Template {
     post(address, target, &body)
 }
 
-/// A request for an operation, whose body may have marks.
+/// A request template; the body may contain placeholders.
 pub fn post(address: SocketAddr, operation: &str, body: &str) -> Template {
     let request = format!(
         "POST / HTTP/1.1\r\nhost: {address}\r\nx-amz-target: DynamoDB_20120810.{operation}\r\n\
@@ -75,7 +74,7 @@ struct HttpSlot {
     operation: Access,
     numbers: Numbers,
     request: Template,
-    /// The body of the answer to a get.
+    /// The expected response body of a get.
     expected: Template,
     answer: Vec<u8>,
     versions: Arc<Versions>,
@@ -127,7 +126,7 @@ fn is_same(expected: &[u8], found: &[u8]) -> bool {
     expected == found || json(found).is_some_and(|found| json(expected) == Some(found))
 }
 
-/// A whole answer in the buffer it was read into.
+/// A complete response in the read buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// Whether it is a success.
@@ -136,10 +135,10 @@ pub struct Answer {
     pub body_at: usize,
 }
 
-/// Reads the answer to one request.
+/// Reads one response.
 ///
 /// # Errors
-/// The connection was lost, or this is no answer.
+/// If the connection is lost or the response is malformed.
 pub async fn read_answer(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<Answer> {
     buffer.clear();
     loop {
@@ -155,15 +154,15 @@ pub async fn read_answer(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Re
     }
 }
 
-/// Whether the answer that begins here is a success, and its total bytes, once its head is complete.
+/// Once the headers are complete, returns whether the response is a success, and its total size.
 ///
 /// # Errors
-/// If the answer does not give its length.
+/// If the response has no content length.
 pub fn answer_bytes(bytes: &[u8]) -> io::Result<Option<(bool, usize)>> {
     Ok(parse(bytes)?.map(|(answer, all)| (answer.is_ok, all)))
 }
 
-/// The answer that begins here and its total bytes, once its head is complete.
+/// Once the headers are complete, returns the response and its total size.
 fn parse(bytes: &[u8]) -> io::Result<Option<(Answer, usize)>> {
     let Some(head) = bytes.windows(HEAD_END.len()).position(|window| window == HEAD_END) else {
         return Ok(None);

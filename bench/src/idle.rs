@@ -1,10 +1,9 @@
-//! `evenkeel bench idle`: the cost of groups that nobody writes to.
+//! `evenkeel bench idle`: the cost of idle replication groups.
 //!
-//! Three nodes of one core, each a process. They are watched while they have hardly any groups. Then tables are
-//! made until there are enough groups, and the nodes are watched again; the difference is the cost of the
-//! groups. An idle group should have no timer and no messages of its own, and cost only memory.
+//! Measures three single-core node processes before and after creating many groups; the difference is the groups' cost.
+//! An idle group should need only memory, with no timers or messages of its own.
 //!
-//! Datagrams and bytes are counted for the whole loopback device, so nothing else should use it meanwhile.
+//! Traffic is counted for the entire loopback device, so nothing else should use it during the run.
 
 use crate::arguments::IdleArguments;
 use crate::error::BenchError;
@@ -23,22 +22,22 @@ use tokio::task::LocalSet;
 
 const PHASE: &str = "idle";
 const NODES: u16 = 3;
-/// What the names of its tables begin with.
+/// Table name prefix.
 const TABLES: &str = "idle";
-/// How long the cluster is left alone before it is watched.
+/// Settling time before a measurement.
 const CALM: Duration = Duration::from_secs(10);
 
-/// Aims for 10,000 groups, in percent of a core and MiB; other numbers of groups scale them.
+/// Goals for 10,000 groups, in percent of a core and MiB; scaled for other group counts.
 const AIMED_AT_GROUPS: f64 = 10_000.0;
 const CORE_PERCENT_MAX: f64 = 1.0;
 const MEMORY_MIB_MAX: f64 = 10.0;
 
-/// The watched figures, as counters or as their rise in a second.
+/// Resource usage, as counters or per-second rates.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Watched {
-    /// Processor time of a node, in seconds; the mean over the nodes.
+    /// Mean CPU time per node, in seconds.
     processor_s: f64,
-    /// Memory of a node without pages of files, in MiB; never a rate.
+    /// Anonymous memory per node, in MiB; never a rate.
     memory_mib: f64,
     /// Datagrams sent on this machine.
     datagrams: f64,
@@ -61,7 +60,7 @@ pub fn run(arguments: &IdleArguments) -> Result<(), BenchError> {
     let config = LocalConfig::measured(directory.path().to_owned());
     let cluster = LocalCluster::start(LocalConfig { nodes: Some(NODES), processes: true, ..config })?;
     let seen = measure(&cluster, arguments);
-    // What went wrong first is told, not what that led to.
+    // Report the first error, not its consequences.
     let stopped = cluster.stop();
     let (groups, before, after) = seen?;
     stopped?;
@@ -69,7 +68,7 @@ pub fn run(arguments: &IdleArguments) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// Yields how many groups were added, and the figures without and with them.
+/// Returns the number of groups added, and the usage before and after.
 fn measure(cluster: &LocalCluster, arguments: &IdleArguments) -> Result<(u32, Watched, Watched), BenchError> {
     let config = native::config(&cluster.client_file())?;
     let pids: Vec<PathBuf> = (1..=NODES).map(|node| cluster.pid_file(u32::from(node))).collect();
@@ -86,7 +85,7 @@ fn measure(cluster: &LocalCluster, arguments: &IdleArguments) -> Result<(u32, Wa
     }))
 }
 
-/// Watches the cluster for a while; yields how much its counters rise in a second.
+/// Samples the cluster over `seconds` and returns per-second rates.
 async fn watch(pids: &[PathBuf], seconds: f64) -> Result<Watched, BenchError> {
     tokio::time::sleep(CALM).await;
     let (began, before) = (Instant::now(), look(pids)?);
@@ -125,7 +124,7 @@ fn unknown() -> BenchError {
     BenchError::Phase { phase: PHASE, reason: "unsupported format of kernel counters".to_owned() }
 }
 
-/// Memory of a process without pages of files, from its `status`.
+/// A process's anonymous memory, from its `status`.
 fn anonymous_mib(status: &str) -> Option<f64> {
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
     Some(line.trim().strip_suffix("kB")?.trim().parse::<f64>().ok()? / 1024.0)

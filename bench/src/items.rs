@@ -1,7 +1,6 @@
-//! The items that every phase writes and reads, in the forms of the native client and of HTTP.
+//! The items of all phases, in native and HTTP encoding.
 //!
-//! After each acknowledged put it is known exactly what a get must return, whichever form each of
-//! them uses.
+//! An acknowledged put determines exactly what a get must return, in either encoding.
 
 pub use crate::plain::{ITEMS, Numbers, Template};
 
@@ -12,12 +11,12 @@ use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeySchema, KeyTyp
 use evenkeel_model::{KeyValue, key::encode_key};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The table that the bench makes.
+/// The benchmark's table.
 pub const TABLE: &str = "bench";
-/// Stands for the version of an item whose last put failed, and so may have taken effect or not.
+/// The version of an item whose last put has an unknown outcome.
 const UNKNOWN: u32 = u32::MAX;
 
-/// What identifies the items.
+/// The key schema.
 pub fn schema() -> KeySchema {
     KeySchema { partition: KeyAttribute { name: KEY_NAME.to_owned(), key_type: KeyType::S }, sort: None }
 }
@@ -40,19 +39,19 @@ pub fn encoded_item_of(item_bytes: usize) -> Template {
     ])))
 }
 
-/// Body of a PutItem, with marks.
+/// A PutItem body with placeholders.
 pub fn put_body() -> String {
     format!(r#"{{"TableName":"{TABLE}","Item":{}}}"#, json_item())
 }
 
-/// Body of a GetItem, with marks.
+/// A GetItem body with placeholders.
 pub fn get_body() -> String {
     format!(
         r#"{{"TableName":"{TABLE}","Key":{{"{KEY_NAME}":{{"S":"{NUMBER_MARK}"}}}},"ConsistentRead":true}}"#
     )
 }
 
-/// Body of the answer to a GetItem, with marks.
+/// A GetItem response body with placeholders.
 pub fn got_body() -> String {
     format!(r#"{{"Item":{}}}"#, json_item())
 }
@@ -94,17 +93,17 @@ impl Versions {
         }
     }
 
-    /// A put was acknowledged.
+    /// Records an acknowledged put.
     pub fn acknowledged(&self, number: u32, version: u32) {
         self.0[number as usize].store(version, Ordering::Relaxed);
     }
 
-    /// A put failed: the item may have either version.
+    /// Records an unknown outcome: the item may have either version.
     pub fn doubtful(&self, number: u32) {
         self.0[number as usize].store(UNKNOWN, Ordering::Relaxed);
     }
 
-    /// What a get must return; nothing if that is not known.
+    /// The version that a get must return, if known.
     pub fn current(&self, number: u32) -> Option<u32> {
         Some(self.0[number as usize].load(Ordering::Relaxed)).filter(|version| *version != UNKNOWN)
     }

@@ -1,8 +1,7 @@
-//! `evenkeel bench leaf`: how large leaves should be.
+//! `evenkeel bench leaf`: compares B-tree leaf sizes.
 //!
-//! For each size of items, trees with leaves of each size hold the same data within the same memory. Their costs are
-//! measured in turn, round after round: gets of items whose pages are not in memory, scans, the bytes that overwrites
-//! write, and space.
+//! For each item size, all leaf sizes get the same data and memory. Interleaved rounds measure cold gets, scans, write
+//! amplification and space.
 
 use crate::arguments::LeafArguments;
 use crate::engine::{Data, EngineChild, EngineSettings, Outcome, Step};
@@ -18,7 +17,7 @@ const WRITERS: u64 = 32;
 /// One cold get for this many bytes, so that hardly any page is read twice.
 const BYTES_PER_GET: u64 = 32 << 10;
 
-/// All measurements of one size of leaves with one size of items.
+/// Results for one leaf size and item size.
 #[derive(serde::Serialize)]
 struct Row {
     value_bytes: usize,
@@ -52,7 +51,7 @@ pub(crate) fn run(arguments: &LeafArguments) -> Result<(), BenchError> {
     if faults.is_empty() { Ok(()) } else { Err(BenchError::Check { faults }) }
 }
 
-/// All sizes of leaves with one size of items.
+/// Measures all leaf sizes for one item size.
 fn measure(arguments: &LeafArguments, value_bytes: usize, directory: &Path) -> Result<Vec<Row>, BenchError> {
     let mut rows = Vec::new();
     let mut children = Vec::new();

@@ -1,10 +1,10 @@
 //! The benchmark library, run as `evenkeel bench …`.
 //!
-//! A bench uses public interfaces only: the native client, HTTP, the engine of a shard, and, for the floors
-//! beneath them, a core's disk and endpoint. It knows nothing of how they work inside.
+//! Benchmarks use only public interfaces: the native client, HTTP, a shard's engine and, for baselines, a core's disk
+//! and endpoint.
 
-/// These replace the macros of std, which panic when a pipe is closed. So a reader that has seen enough, as in
-/// `evenkeel bench quick | head -1`, neither ends a measurement nor leaves a process behind.
+/// These shadow std's macros, which panic on a closed pipe. `evenkeel bench quick | head -1` must neither abort the run
+/// nor leak processes.
 macro_rules! print {
     ($($text:tt)*) => { $crate::print_measured(format_args!($($text)*)) };
 }
@@ -57,7 +57,7 @@ use evenkeel_report::{pace, plot};
 use std::fmt;
 use std::io::{self, Write};
 
-/// Prints on standard output, if anybody reads it.
+/// Prints to stdout, ignoring a closed pipe.
 fn print_measured(text: fmt::Arguments<'_>) {
     match io::stdout().write_fmt(text) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
@@ -65,8 +65,7 @@ fn print_measured(text: fmt::Arguments<'_>) {
     }
 }
 
-/// Runs the bench that was asked for; prints what it measured on standard output. `program` is the version of the
-/// program that was called, for the results.
+/// Runs the requested benchmark and prints its results to stdout. `program` is the version string to record in them.
 ///
 /// # Errors
 /// See [`BenchError`].

@@ -1,8 +1,8 @@
-//! `evenkeel bench metadata`: what it costs that each request asks for its way, and that this costs the same whatever
-//! routers remember.
+//! `evenkeel bench metadata`: measures the cost of a route lookup per request, and checks that it is independent of the
+//! route cache.
 //!
-//! A cache that is nearly always right hides how much there is to do when it is gone. So routers ask for each request,
-//! also if they know the way. What has arrived is counted at the servers, because a client cannot know that.
+//! A high hit rate hides the load that a cold cache would cause, so routers look up every route even when it is cached.
+//! Lookups are counted at the servers, because clients cannot know what arrived.
 
 mod counts;
 mod flush;
@@ -24,9 +24,9 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const PHASE: &str = "metadata";
-/// Metadata servers that do nothing else.
+/// Dedicated metadata servers.
 const SERVERS: u16 = 2;
-/// Write units that one partition may take in a second where splits are measured.
+/// Write units per second and partition in the split measurement.
 const PARTITION_UNITS: u32 = 1_000;
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
 
@@ -51,10 +51,10 @@ pub struct MetadataArguments {
     against: Option<PathBuf>,
 }
 
-/// Measures everything, prints it, and writes the files that are named.
+/// Runs all measurements, prints them, and writes the requested files.
 ///
 /// # Errors
-/// See [`BenchError`]; [`BenchError::Check`] if requests fail, or do not ask once each.
+/// See [`BenchError`]; [`BenchError::Check`] if requests fail or do not cause one lookup each.
 pub fn run(arguments: &MetadataArguments) -> Result<(), BenchError> {
     let MetadataArguments { data, quick, .. } = arguments;
     let directory = temporary_directory(data.as_deref())?;
@@ -80,7 +80,7 @@ pub fn run(arguments: &MetadataArguments) -> Result<(), BenchError> {
     }
 }
 
-/// What is measured on a cluster with metadata servers of their own, each a process.
+/// Measurements on a cluster with dedicated metadata server processes.
 fn beside_servers(data: &Path, is_quick: bool) -> Result<(quic::Figures, news::News), BenchError> {
     let cluster = LocalCluster::start(LocalConfig {
         metadata_servers: SERVERS,
@@ -90,14 +90,14 @@ fn beside_servers(data: &Path, is_quick: bool) -> Result<(quic::Figures, news::N
         ..LocalConfig::measured(data.to_owned())
     })?;
     let measured = quic::measure(&cluster).and_then(|quic| Ok((quic, news::measure(&cluster, is_quick)?)));
-    // Reports the first fault, not those that follow from it.
+    // Report the first error, not its consequences.
     let stopped = cluster.stop();
     let figures = measured?;
     stopped?;
     Ok(figures)
 }
 
-/// Waits until something is so; yields how long that took, or nothing if it takes longer than `patience`.
+/// Waits for a condition. Returns the elapsed time, or `None` after `patience`.
 async fn until(patience: Duration, is_so: impl AsyncFn() -> bool) -> Option<Duration> {
     let began = Instant::now();
     while !is_so().await {

@@ -20,21 +20,21 @@ const PHASE: &str = "native client";
 /// How long the table may take to become active, and the polling interval.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(5);
-/// How long it may take until an index has all items.
+/// Timeout of the index backfill.
 const INDEXED_WITHIN: Duration = Duration::from_secs(120);
 
-/// What is done to the items.
+/// The operation to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// Replaces an item by its next version.
     Put,
     /// Reads an item and compares it with what was put.
     Get,
-    /// Reads an item as some replica has it; any version will do.
+    /// An eventually consistent read; any version is accepted.
     GetAny,
 }
 
-/// How to reach a cluster, from its client file.
+/// Loads a client configuration file.
 ///
 /// # Errors
 /// If a file cannot be read or used.
@@ -42,10 +42,10 @@ pub fn config(file: &Path) -> Result<ClientConfig, BenchError> {
     ClientConfig::from_file(file).map_err(BenchError::in_phase(PHASE))
 }
 
-/// Makes the table and waits until it is active, then puts every item once.
+/// Creates the table, waits until it is active, and preloads it.
 ///
 /// # Errors
-/// If the cluster refuses.
+/// If a request fails.
 pub fn prepare(config: &ClientConfig, versions: &Arc<Versions>) -> Result<(), BenchError> {
     load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
         let client = connect(config).await?;
@@ -64,10 +64,10 @@ pub fn prepare(config: &ClientConfig, versions: &Arc<Versions>) -> Result<(), Be
     }
 }
 
-/// Gives the table a global index that holds whole items, and waits until all of them are there.
+/// Adds a global index that projects all attributes, and waits for its backfill.
 ///
 /// # Errors
-/// If the cluster refuses.
+/// If a request fails.
 pub fn add_index(config: &ClientConfig) -> Result<(), BenchError> {
     let index = GlobalIndex {
         name: "again".to_owned(),
@@ -98,7 +98,7 @@ async fn connect(config: &ClientConfig) -> Result<Client, BenchError> {
     Client::connect(config.clone()).await.map_err(BenchError::in_phase(PHASE))
 }
 
-/// Waits until the row of the table says something.
+/// Waits until the table's row satisfies a predicate.
 async fn wait_until(
     client: &Client,
     patience: Duration,
@@ -179,7 +179,7 @@ struct NativeSlot {
     table: Arc<TableRow>,
     keys: Rc<[Vec<u8>]>,
     operation: Access,
-    /// How long nothing is done before each operation.
+    /// Idle time before each operation.
     pause: Duration,
     numbers: Numbers,
     item: Template,

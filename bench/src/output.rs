@@ -1,4 +1,4 @@
-//! What `evenkeel bench run` prints while it measures and at the end, and the files that it writes.
+//! Progress output, final report and result files of `evenkeel bench run`.
 
 mod hdr;
 pub mod html;
@@ -36,10 +36,10 @@ pub struct OutputArguments {
 }
 
 impl OutputArguments {
-    /// Finds out whether all files can be written.
+    /// Checks that all output files are writable.
     ///
     /// # Errors
-    /// One cannot, or two are the same.
+    /// If one is not, or two paths are the same.
     pub fn check(&self) -> Result<(), BenchError> {
         let OutputArguments { json, html, plot, hdr, .. } = self;
         let files: Vec<&PathBuf> = [json, html, plot, hdr].into_iter().flatten().collect();
@@ -51,23 +51,23 @@ impl OutputArguments {
     }
 }
 
-/// Takes what a load has ended, and tells people and files of it.
+/// Writes a load's results to the terminal and to files.
 pub struct Output {
     arguments: OutputArguments,
     setup: Setup,
     summary: Summary,
     log: Option<HdrLog>,
-    /// On a terminal.
+    /// Progress display for a terminal.
     live: Option<Live>,
-    /// Elsewhere.
+    /// Progress lines otherwise.
     lines: Lines,
 }
 
 impl Output {
-    /// Nothing has ended yet.
+    /// Prepares the outputs.
     ///
     /// # Errors
-    /// A file cannot be written. So none fails at the end.
+    /// If a file is not writable; checked now rather than after the run.
     pub fn begin(arguments: &OutputArguments, setup: Setup) -> Result<Output, BenchError> {
         arguments.check()?;
         Ok(Output {
@@ -80,12 +80,12 @@ impl Output {
         })
     }
 
-    /// Whether anything has ended.
+    /// Whether any result has been recorded.
     pub fn has_begun(&self) -> bool {
         self.summary.has_begun()
     }
 
-    /// Takes what has ended since the last time. This must be called at once.
+    /// Records an interval. Must be called as soon as it ends.
     ///
     /// # Errors
     /// A file cannot be written any more.
@@ -119,7 +119,7 @@ impl Output {
         let json = json.iter().try_for_each(|file| results.write(file));
         let html = html.iter().try_for_each(|file| results::write(file, &html::page(&results)?));
         let plot = plot.iter().try_for_each(|file| results::write(file, &html::picture(&results)?));
-        // After the files, because it panics if standard output goes to a disk that is full.
+        // After the files, because printing panics if stdout goes to a full disk.
         print!("{results}");
         json.and(html).and(plot)?;
         Ok(results)

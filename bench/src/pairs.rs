@@ -1,6 +1,6 @@
-//! This program beside an earlier one: each runs a cluster all the time, and they are measured in turn. So a machine whose
-//! speed drifts affects both alike, and each pair gives a ratio of its own. Shared machines drift within a second, so a
-//! pair is made of many short turns.
+//! Paired comparison of this build with an earlier one. Both clusters run throughout and are measured alternately, so
+//! machine drift affects both alike and each pair gives one ratio. Shared machines drift within a second, so a pair
+//! consists of many short turns.
 
 use crate::error::BenchError;
 use crate::http;
@@ -17,23 +17,23 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 const PHASE: &str = "pairs";
-/// How many there are.
+/// Number of paired measurements.
 pub const PAIRS: usize = 15;
-/// So many ratios are left out at either end. With a certainty of 96 % the true median lies between the others: the
-/// chance that at most three of 15 lie on one side of it is that of at most three heads in 15 throws.
+/// Ratios trimmed from each end. The rest span a 96 % confidence interval of the median, by the sign test (at most
+/// three heads in 15 tosses).
 const LEFT_OUT: usize = 3;
 /// The turns that each side has in a pair, and how long one lasts.
 const TURNS: usize = 20;
 const TURN: Duration = Duration::from_millis(150);
 
-/// A cluster with all items.
+/// A preloaded cluster.
 struct Side {
     cluster: Cluster,
     config: ClientConfig,
     versions: Arc<Versions>,
 }
 
-/// Both programs.
+/// The clusters of both builds.
 pub struct Sides {
     before: Side,
     now: Side,
@@ -41,27 +41,27 @@ pub struct Sides {
     _directory: TempDir,
 }
 
-/// What a side has done in a pair.
+/// One side's results in a pair.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Done {
     successes: u64,
     seconds: f64,
-    /// Also in the turns of the other side, or work that is put off would be free.
+    /// Includes the other side's turns, so that deferred work is counted.
     processor_time: Duration,
 }
 
-/// A figure of both, as medians, and its ratio.
+/// A metric's median for both builds, and their ratio.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Compared {
-    /// The figure of the earlier program.
+    /// The earlier build's median.
     pub before: f64,
-    /// That of this one.
+    /// This build's median.
     pub now: f64,
     /// The median of now / before.
     pub ratio: f64,
-    /// Where the true median of the ratios begins.
+    /// Lower confidence bound of the ratio.
     pub low: f64,
-    /// Where it ends.
+    /// Upper confidence bound.
     pub high: f64,
 }
 
@@ -74,7 +74,7 @@ impl Side {
         Ok(Side { cluster, config, versions })
     }
 
-    /// Asks over HTTP for one turn, with so many connections, each with one request at a time.
+    /// Runs one turn of closed-loop HTTP load.
     fn take_turn(&self, access: Access, connections: u32, done: &mut Done) -> Result<(), BenchError> {
         let (address, lasting) = (self.cluster.address, Lasting::Time(TURN));
         let measured = http::measure(address, access, connections, lasting, &self.versions)?;
@@ -88,19 +88,19 @@ impl Side {
 }
 
 impl Done {
-    /// Requests a second, in its own turns.
+    /// Requests per second during this side's turns.
     pub fn per_second(self) -> f64 {
         self.successes as f64 / self.seconds
     }
 
-    /// The processor time that nodes and router have taken for a request, in microseconds.
+    /// Node and router CPU time per request, in microseconds.
     pub fn cost_us(self) -> f64 {
         self.processor_time.as_secs_f64() * 1e6 / self.successes as f64
     }
 }
 
 impl Sides {
-    /// Starts both, each as processes and with more arguments of its own.
+    /// Starts both multi-process clusters, each with its own extra arguments.
     ///
     /// # Errors
     /// See [`BenchError`].
@@ -120,18 +120,18 @@ impl Sides {
         Ok(Sides { before, now, _directory: directory })
     }
 
-    /// Gives the table of this program a global index that holds whole items.
+    /// Adds a global index that projects all attributes to this build's table.
     ///
     /// # Errors
-    /// If the cluster refuses.
+    /// If a request fails.
     pub fn add_index(&self) -> Result<(), BenchError> {
         native::add_index(&self.now.config)
     }
 
-    /// Gives both the same load in turn, and compares a figure of what they have done.
+    /// Alternates the same load between both builds and compares a metric.
     ///
     /// # Errors
-    /// If a cluster cannot be reached, or an answer is wrong.
+    /// If a cluster is unreachable or a response is incorrect.
     pub fn compare(
         &self,
         access: Access,
@@ -145,12 +145,12 @@ impl Sides {
         Ok(Compared::of(&figures))
     }
 
-    /// What the earlier program and this one do in one pair.
+    /// Measures one pair: the earlier build, and this one.
     fn pair(&self, access: Access, connections: u32) -> Result<[Done; 2], BenchError> {
         let (sides, mut done) = ([&self.before, &self.now], [Done::default(); 2]);
         let taken = [self.before.cluster.processor_time()?, self.now.cluster.processor_time()?];
         for turn in 0..TURNS {
-            // Each side is the first one in every other turn.
+            // Alternate which side goes first.
             for side in [turn % 2, (turn + 1) % 2] {
                 sides[side].take_turn(access, connections, &mut done[side])?;
             }

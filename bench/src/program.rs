@@ -1,4 +1,4 @@
-//! A cluster that some version of this program runs, and the processor time that servers take.
+//! Runs a cluster from any build of `evenkeel`, and measures server CPU time.
 
 use crate::error::BenchError;
 use crate::machine::{TICKS_PER_SECOND, process_ticks};
@@ -12,13 +12,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const PHASE: &str = "program";
-/// What it prints when requests are answered, before the address.
+/// The ready line's prefix, followed by the address.
 const READY: &str = "ready: http://";
-/// How long it may take to stop in order, and how often it is looked at.
+/// Graceful shutdown timeout, and its poll interval.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// A running cluster. It ends when this is dropped.
+/// A running cluster, stopped on drop.
 pub struct Cluster {
     /// Where the DynamoDB API listens.
     pub address: SocketAddr,
@@ -26,15 +26,15 @@ pub struct Cluster {
     _running: Running,
 }
 
-/// Its process, and what that prints. Only the first line of it is read.
+/// The process and its stdout, of which only the first line is read.
 struct Running(Child, BufReader<ChildStdout>);
 
 impl Cluster {
-    /// Starts it as `PROGRAM dev`, with its data in this directory and more arguments; requests are answered on return.
-    /// Two of them fit into the memory.
+    /// Runs `PROGRAM dev` with this data directory and extra arguments, and waits until it is ready. Sized so that two
+    /// clusters fit in memory.
     ///
     /// # Errors
-    /// If that is no program, or if it runs no cluster.
+    /// If the program cannot be run or starts no cluster.
     pub fn start(program: &Path, data: &Path, arguments: &[&str]) -> Result<Cluster, BenchError> {
         let log = data.with_extension("log");
         let errors = File::create(&log).map_err(|source| BenchError::File { path: log.clone(), source })?;
@@ -65,7 +65,7 @@ impl Cluster {
         }
     }
 
-    /// The processor time of all nodes and the router since they started, if each is a process.
+    /// Total CPU time of the node and router processes.
     ///
     /// # Errors
     /// One of them does not run.
@@ -79,7 +79,7 @@ impl Cluster {
     }
 }
 
-/// Processor time that some processes have taken so far; nothing if there are none, or the kernel does not tell.
+/// Total CPU time of these processes; `None` if there are none or it is unavailable.
 pub fn processor_time(pid_files: &[PathBuf]) -> Option<Duration> {
     let ticks = |file: &PathBuf| {
         let pid = fs::read_to_string(file).ok()?;

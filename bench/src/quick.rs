@@ -1,7 +1,7 @@
-//! `evenkeel bench quick`: the cost of a durable put and of a get, beside the floors beneath them.
+//! `evenkeel bench quick`: the cost of a durable put and a get, against disk and transport baselines.
 //!
-//! All phases are measured in turn, round after round, so that a machine whose speed drifts affects
-//! all of them alike. The cluster is started once and idles while the floors are measured.
+//! Phases are interleaved in rounds, so that machine drift affects all alike. The cluster starts once, and idles while
+//! baselines are measured.
 
 use crate::arguments::QuickArguments;
 use crate::echo::{ANSWER_BYTES, Echo};
@@ -25,10 +25,10 @@ use tempfile::TempDir;
 const CHECK_SECONDS: f64 = 0.2;
 const SECONDS_MAX: f64 = 3600.0;
 const MANY: u32 = 64;
-/// The frame of the log that holds one put.
+/// Size of a WAL frame with one put.
 const FRAME_BYTES: usize = 4 << 10;
-/// A lone put comes after such a pause. By then the way to the disk has gone to sleep, so its log write takes longer
-/// than one that follows another.
+/// Idle time before an isolated put. The I/O path goes to sleep meanwhile, so the WAL write is slower than a
+/// back-to-back one.
 const PAUSE: Duration = Duration::from_millis(5);
 
 #[derive(Clone, Copy, Debug)]
@@ -120,7 +120,7 @@ pub fn run(arguments: &QuickArguments) -> Result<(), BenchError> {
     if arguments.check { check(&measured, arguments.json) } else { Ok(()) }
 }
 
-/// Refuses times and counts that measure nothing.
+/// Rejects invalid durations and round counts.
 pub(crate) fn check_span(seconds: f64, rounds: u32) -> Result<(), BenchError> {
     if !(seconds > 0.0 && seconds <= SECONDS_MAX) {
         let reason = format!("{seconds} is not between 0 and {SECONDS_MAX}");
@@ -132,8 +132,7 @@ pub(crate) fn check_span(seconds: f64, rounds: u32) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// A temporary directory on a file system with direct IO: the system's own, unless that is in
-/// memory.
+/// A temporary directory that supports direct I/O: the system default, unless that is in memory.
 pub(crate) fn temporary_directory(parent: Option<&Path>) -> Result<TempDir, BenchError> {
     let parent = match parent {
         Some(parent) => parent.to_owned(),
@@ -154,7 +153,7 @@ fn measure(
 ) -> Result<(Vec<Vec<Measured>>, SyncStrategy), BenchError> {
     let cluster = LocalCluster::start(LocalConfig::measured(directory.join("cluster")))?;
     let measured = measure_with(&cluster, directory, lasts, rounds);
-    // Reports the first fault, not those that follow from it.
+    // Report the first error, not its consequences.
     let stopped = cluster.stop();
     let measured = measured?;
     stopped?;
@@ -187,11 +186,11 @@ fn measure_with(
         }
     }
     bench.echo.stop()?;
-    // The first round has written the floor.
+    // The first round's disk baseline has set the strategy.
     Ok((measured, bench.strategy.unwrap_or(SyncStrategy::Linked)))
 }
 
-/// What the phases are measured on.
+/// The fixtures shared by all phases.
 struct Bench {
     floor: PathBuf,
     /// The strategy that the self-test of the first phase chose.
@@ -227,7 +226,7 @@ impl Bench {
     }
 }
 
-/// Checks the counts of every phase. Of times only the order is checked.
+/// Checks every phase's counts. Latencies are checked only for their order.
 fn check(measured: &[Vec<Measured>], is_quiet: bool) -> Result<(), BenchError> {
     let mut faults = Vec::new();
     let mut operations = 0;

@@ -1,10 +1,8 @@
-//! `evenkeel bench replicated`: the cost of three copies, compared with other systems, and how long writes pause
-//! when a node is gone.
+//! `evenkeel bench replicated`: the cost of three-way replication compared with other systems, and failover time.
 //!
-//! Two clusters of separate processes on this machine: one node, which keeps one copy, and three nodes, which keep
-//! three. Besides them etcd, Redis and PostgreSQL, if they can be run. All phases are measured in turn, round after
-//! round. Then, again and again, the node that leads a partition is killed, or told to stop, while writes to that
-//! partition go on: the gap is the longest time without a successful one.
+//! Runs a one-node and a three-node cluster as local processes, plus etcd, Redis and PostgreSQL if available. Phases
+//! are interleaved in rounds. A partition's leader is then repeatedly killed or stopped under write load; the gap is
+//! the longest time without a successful write.
 
 mod peers;
 pub(crate) mod process;
@@ -34,10 +32,10 @@ const PHASE: &str = "replicated";
 /// How long writes go on before a node is stopped, and after.
 const BEFORE: Duration = Duration::from_secs(1);
 const AFTER: Duration = Duration::from_secs(5);
-/// How long a cluster may take until all copies are there and up to date.
+/// Timeout for all replicas to be in sync.
 const WHOLE_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
-/// A copy that is this many slots behind while writes go on is up to date.
+/// Under writes, a replica within this many slots is in sync.
 const LAG_MAX: u64 = 200;
 /// The zone whose replicas answer eventually consistent reads. The first node, which leads most partitions, is in
 /// another.
@@ -94,13 +92,13 @@ const PHASES: [Phase; 19] = [
     phase("three copies: get of any moment", 32, THREE_GET_ANY),
 ];
 
-/// A figure of puts with three copies, divided by the same figure of other puts.
+/// A put metric with three replicas, relative to another configuration.
 struct Ratio {
     name: &'static str,
     in_flight: u32,
     other: Work,
     figure: fn(&Measured) -> f64,
-    /// Which side of the bound is aimed at, and the bound.
+    /// The goal's direction and bound.
     aim: fn(String, f64, f64) -> Aim,
     bound: f64,
 }
@@ -173,14 +171,14 @@ const RATIOS: [Ratio; 8] = [
 ];
 
 impl Ratio {
-    /// The median of the rounds' ratios; nothing if the other puts were not measured.
+    /// The median of the per-round ratios; `None` if the other configuration was not measured.
     fn of(&self, measured: &[Vec<Measured>]) -> Option<f64> {
         let rounds = |work| measured[place(work, self.in_flight)].iter().map(self.figure);
         median(rounds(THREE_PUT).zip(rounds(self.other)).map(|(ours, theirs)| ours / theirs).collect())
     }
 }
 
-/// The place of this work among the phases.
+/// The index of this phase.
 fn place(work: Work, in_flight: u32) -> usize {
     let found = PHASES.iter().position(|phase| phase.work == work && phase.in_flight == in_flight);
     found.expect("ratios are of phases there are")
@@ -204,7 +202,7 @@ pub fn run(arguments: &ReplicatedArguments) -> Result<(), BenchError> {
         }
     };
     let measured = measure(&one, &three, directory.path(), arguments);
-    // Reports the first fault, not those that follow from it.
+    // Report the first error, not its consequences.
     let (stopped_one, stopped_three) = (one.stop(), three.stop());
     let figures = measured?;
     stopped_one?;
@@ -277,7 +275,7 @@ fn measure(
     Ok(Figures { measured, others, gaps })
 }
 
-/// One of our clusters, with all items put.
+/// A preloaded Evenkeel cluster.
 struct Cluster {
     config: ClientConfig,
     versions: Arc<Versions>,
@@ -303,8 +301,7 @@ impl Cluster {
     }
 }
 
-/// Kills or stops a leader while writes to its partition go on; yields the longest time without a success, in
-/// milliseconds.
+/// Kills or stops a leader under write load. Returns the longest write gap in milliseconds.
 fn gap(config: &ClientConfig, cluster: &LocalCluster, signal: &str) -> Result<f64, BenchError> {
     load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
         let client = Client::connect(config.clone()).await.map_err(BenchError::in_phase(PHASE))?;
@@ -315,7 +312,7 @@ fn gap(config: &ClientConfig, cluster: &LocalCluster, signal: &str) -> Result<f6
     })
 }
 
-/// Short forms for what a replica says about itself.
+/// Helpers for replica reports.
 pub(crate) trait Leads {
     fn is_ok_and_leads(&self) -> bool;
 }
@@ -346,8 +343,7 @@ pub(crate) fn send(signal: &str, pid_file: &Path) -> Result<(), BenchError> {
     Err(BenchError::Phase { phase: PHASE, reason: format!("kill -{signal} {}: {sent}", pid.trim()) })
 }
 
-/// Waits until every partition has a leader and three copies that are up to date; yields the first one of the
-/// table.
+/// Waits until every partition has a leader and three in-sync replicas. Returns the table's first partition.
 pub(crate) async fn until_whole(client: &Client) -> Result<PartitionDescription, BenchError> {
     let began = Instant::now();
     loop {

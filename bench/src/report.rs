@@ -1,43 +1,42 @@
-//! The figures of all rounds, for people and for programs: a row for each phase, and ratios beside
-//! their aims.
+//! Results of all rounds as text and JSON: one row per phase, and ratios against goals.
 
 use crate::tally::Measured;
 pub(crate) use evenkeel_report::figure;
 use serde::Serialize;
 use std::fmt;
 
-/// Longest time that a put may take with 1 in flight, as a multiple of echo and log floor together.
+/// Maximum put latency with 1 in flight, relative to the echo plus WAL baselines.
 const PUT_TO_FLOORS_MAX: f64 = 1.6;
-/// Puts a second aimed at with 64 in flight, on a disk that writes [`SCALE_FRAMES`].
+/// Goal for puts per second with 64 in flight, on a disk that achieves [`SCALE_FRAMES`].
 const PUTS_PER_SECOND: f64 = 40_000.0;
-/// Durable frames of 64 KiB a second at which the aim for puts holds; a slower disk scales it down.
+/// Durable 64 KiB frames per second that the put goal assumes. A slower disk scales the goal down.
 const SCALE_FRAMES: f64 = 7_000.0;
-/// GetItem over HTTP a second aimed at, on two processors that also make the load.
+/// Goal for HTTP GetItem per second, on two CPUs shared with the load generator.
 const HTTP_GETS_PER_SECOND: f64 = 20_000.0;
-/// Gets a second aimed at with 64 in flight, as parts of the echoes that QUIC alone carries.
+/// Goal for get throughput with 64 in flight, relative to bare QUIC echoes.
 const GETS_TO_ECHOES_MIN: f64 = 0.7;
 const HTTP_GETS_TO_ECHOES_MIN: f64 = 0.3;
 
 /// One phase over all rounds.
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
-    /// What was done.
+    /// The phase's name.
     pub name: &'static str,
-    /// How many at a time.
+    /// Concurrency.
     pub in_flight: u32,
     /// Median of the rounds' medians, in microseconds.
     pub p50_us: f64,
     /// Median of the rounds' 99th percentiles, in microseconds.
     pub p99_us: f64,
-    /// Median of the rounds' successes a second.
+    /// Median of the rounds' successes per second.
     pub per_second: f64,
     /// Successes of all rounds.
     pub successes: u64,
-    /// Failures and wrong answers of all rounds.
+    /// Failures and incorrect responses in all rounds.
     pub errors: u64,
-    /// How busy other work kept the machine, in percent of all processors; median of the rounds.
+    /// Median background load, in percent of all CPUs.
     pub others_percent: Option<f64>,
-    /// How much of the processors this process used, in percent; median of the rounds.
+    /// Median usage by this process, in percent of all CPUs.
     pub own_percent: Option<f64>,
 }
 
@@ -62,7 +61,7 @@ impl Row {
     }
 }
 
-/// The middle one, or the mean of the two in the middle.
+/// The median; `None` if empty.
 pub(crate) fn median(mut figures: Vec<f64>) -> Option<f64> {
     figures.sort_by(f64::total_cmp);
     let upper = *figures.get(figures.len() / 2)?;
@@ -70,26 +69,26 @@ pub(crate) fn median(mut figures: Vec<f64>) -> Option<f64> {
     Some((lower + upper) / 2.0)
 }
 
-/// A figure beside its aim.
+/// A performance goal and its measured value.
 #[derive(Clone, Debug, Serialize)]
 pub struct Aim {
-    /// What is aimed at.
+    /// The goal's description.
     pub name: String,
     /// What was measured.
     pub measured: f64,
     /// The bound.
     pub aim: f64,
-    /// Whether the bound is kept.
+    /// Whether the goal is met.
     pub met: bool,
 }
 
 impl Aim {
-    /// An aim that is met by figures up to the bound.
+    /// A goal with an inclusive upper bound.
     pub fn at_most(name: String, measured: f64, aim: f64) -> Aim {
         Aim { name, measured, aim, met: measured <= aim }
     }
 
-    /// An aim that is met by figures from the bound on.
+    /// A goal with an inclusive lower bound.
     pub fn at_least(name: String, measured: f64, aim: f64) -> Aim {
         Aim { name, measured, aim, met: measured >= aim }
     }
@@ -105,28 +104,28 @@ impl fmt::Display for Aim {
 /// Everything a run has measured.
 #[derive(Debug, Serialize)]
 pub struct Report {
-    /// Processors that this process may use.
+    /// CPUs available to this process.
     pub processors: usize,
-    /// How the log floor was made durable, as the disk's self-test chose.
+    /// The sync strategy that the disk self-test chose.
     pub sync_strategy: String,
     /// Rounds measured.
     pub rounds: u32,
     /// Length of a phase.
     pub seconds: f64,
-    /// A row a phase.
+    /// One row per phase.
     pub rows: Vec<Row>,
-    /// The aims.
+    /// The performance goals.
     pub aims: Vec<Aim>,
 }
 
-/// The rows that aims are about, by their place among all rows.
+/// Indexes of the rows that goals refer to.
 #[derive(Clone, Copy, Debug)]
 pub struct Places {
-    /// 4 KiB frames of the log floor.
+    /// WAL baseline, 4 KiB frames.
     pub floor_small: usize,
-    /// 64 KiB frames of the log floor.
+    /// WAL baseline, 64 KiB frames.
     pub floor_large: usize,
-    /// 4 KiB frames of the log floor, each after a pause.
+    /// WAL baseline, 4 KiB frames, each after a pause.
     pub floor_lone: usize,
     /// Echoes one at a time.
     pub echo: usize,
@@ -144,7 +143,7 @@ pub struct Places {
     pub http_gets: usize,
 }
 
-/// Compares rows with what is aimed at.
+/// Evaluates the goals.
 pub fn aims(rows: &[Row], places: Places) -> Vec<Aim> {
     let floors = |log: usize| rows[places.echo].p50_us + rows[log].p50_us;
     let (small, lone) = (floors(places.floor_small), floors(places.floor_lone));
@@ -250,7 +249,7 @@ mod tests {
         http_gets: 9,
     };
 
-    /// Rows in the order of [`PLACES`], on a disk that writes so many frames of 64 KiB a second.
+    /// Rows in the order of [`PLACES`], for a disk that writes `frames` 64 KiB frames per second.
     fn rows(frames: f64) -> [Row; 10] {
         [
             row(100.0, 0.0),

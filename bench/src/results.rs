@@ -1,8 +1,8 @@
-//! What a load has shown, as it is written to JSON files and read again from them.
+//! A load's results and their JSON format.
 //!
-//! Files of a later version are refused. Within a version fields are only added, and have a default where they are missing.
+//! Files of a newer version are rejected. Within a version, fields are only added, and have defaults.
 //!
-//! [`Summary`] makes results of what a load ends each second.
+//! [`Summary`] builds the results from per-second intervals.
 
 pub mod compare;
 mod environment;
@@ -23,31 +23,31 @@ use std::time::Duration;
 
 /// The version of the format that is written.
 pub const VERSION: u32 = 1;
-/// Points of a curve between two percentiles of which the second has one more nine.
+/// Curve points per nine of percentile.
 const POINTS_PER_NINE: f64 = 8.0;
 
-/// A whole run.
+/// The results of a run.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Results {
     /// See [`VERSION`].
     pub version: u32,
-    /// What was measured, as it was named.
+    /// The target, as the user named it.
     pub target: String,
-    /// What the target says about itself: versions, copies, durability.
+    /// The target's self-description: versions, replicas, durability.
     #[serde(default)]
     pub about: Vec<String>,
-    /// Every flag that determines the load, with its value. Given again, they repeat the run.
+    /// The flags and values that reproduce the load.
     pub settings: BTreeMap<String, String>,
     /// When it began, in milliseconds since the Unix epoch.
     pub began_unix_ms: u64,
     /// Where it ran.
     pub environment: Environment,
-    /// Whether somebody ended it early.
+    /// Whether the run was interrupted.
     #[serde(default)]
     pub is_interrupted: bool,
-    /// The stretches that count, in their order.
+    /// The measured stages, in order.
     pub steps: Vec<Step>,
-    /// How it went on over time, warm-up included.
+    /// The time series, including warm-up.
     pub turns: Vec<Turn>,
 }
 
@@ -57,55 +57,55 @@ pub struct Results {
 pub struct Environment {
     /// The version of this program, with its commit.
     pub program: String,
-    /// How many processors this program may use.
+    /// Available CPUs.
     pub processors: u32,
-    /// What they are called.
+    /// The CPU model.
     pub processor: String,
     /// The kernel's release.
     pub kernel: String,
-    /// The governor of the processors' frequency, where there is one.
+    /// The CPU frequency governor, if any.
     pub governor: Option<String>,
-    /// The scheduling policy and niceness of the threads that ask.
+    /// Scheduling policy and niceness of the load threads.
     pub scheduling: String,
     /// Memory that this program may use, in MiB.
     pub memory_mib: u64,
     /// File system and device of the working directory.
     pub disk: String,
-    /// What else used processors meanwhile: programs, and their share of all processors in percent.
+    /// Other active programs, with their usage in percent of all CPUs.
     pub others: Vec<(String, f64)>,
 }
 
-/// A stretch that counts.
+/// A measured stage.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Step {
-    /// How many operations were asked for each second, on average; nothing in a closed loop.
+    /// Mean offered operations per second; `None` in a closed loop.
     pub asked_per_second: Option<f64>,
     /// How long it lasted.
     pub seconds: f64,
-    /// Operations that were due and not begun.
+    /// Operations scheduled but dropped.
     pub left_out: u64,
-    /// Whether operations came faster than the target ended them. Latencies then measure the queue.
+    /// Whether arrivals outpaced completions. Latencies then reflect queueing.
     pub is_overloaded: bool,
-    /// Whether operations piled up because the target answered nothing at all for a time. Latencies then tell of that.
+    /// Whether a backlog built up because the target was unresponsive. Latencies then reflect the outage.
     #[serde(default)]
     pub was_gone: bool,
-    /// How much later than they were due operations began: the error of the load itself.
+    /// Scheduling lag: the generator's own error.
     pub lateness: Percentiles,
-    /// Processor time that the load took for an operation, in microseconds.
+    /// Generator CPU time per operation, in microseconds.
     pub processor_us: f64,
-    /// Processor time that everything else on this machine took meanwhile, for an operation.
+    /// CPU time of all other local processes, per operation.
     #[serde(default)]
     pub others_processor_us: Option<f64>,
     /// By kind of operation.
     pub operations: BTreeMap<Kind, Figures>,
-    /// What went wrong, by code.
+    /// Failures by error code.
     pub faults: BTreeMap<String, Faults>,
-    /// The whole distributions, by kind of operation.
+    /// Full latency distributions, by operation kind.
     #[serde(default)]
     pub curves: BTreeMap<Kind, Curves>,
 }
 
-/// The figures of one kind of operation.
+/// Statistics of one operation kind.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Figures {
     /// Operations that succeeded.
@@ -114,18 +114,18 @@ pub struct Figures {
     pub throttled: u64,
     /// Operations that failed for other reasons.
     pub failed: u64,
-    /// Successes a second.
+    /// Successes per second.
     pub per_second: f64,
-    /// From the moment when an operation was due to its end.
+    /// Latency from the scheduled start.
     pub intended: Percentiles,
-    /// From its beginning to its end.
+    /// Latency from the actual start.
     pub service: Percentiles,
 }
 
-/// How times are distributed, in microseconds.
+/// A latency summary, in microseconds.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Percentiles {
-    /// The shortest.
+    /// The minimum.
     pub min_us: f64,
     /// The mean.
     pub mean_us: f64,
@@ -139,35 +139,34 @@ pub struct Percentiles {
     pub p999_us: f64,
     /// The 99.99th percentile.
     pub p9999_us: f64,
-    /// The longest.
+    /// The maximum.
     pub max_us: f64,
 }
 
-/// How the latencies of one kind of operation are distributed. Each point is a part of all operations, less than 1, and
-/// the microseconds that none of them exceeds.
+/// Latency distributions of one operation kind. Each point is a quantile below 1 and its latency in microseconds.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Curves {
-    /// From the moment when an operation was due to its end.
+    /// Latency from the scheduled start.
     pub intended: Vec<(f64, f64)>,
-    /// From its beginning to its end.
+    /// Latency from the actual start.
     pub service: Vec<(f64, f64)>,
 }
 
-/// A part of the run, a second long, or longer in long runs.
+/// A time bucket: one second, or more in long runs.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Turn {
     /// When it began, in seconds from the beginning of the load.
     pub at_seconds: f64,
     /// How long it was.
     pub seconds: f64,
-    /// The place of its step in [`Results::steps`]; nothing for a warm-up.
+    /// Index into [`Results::steps`]; `None` for a warm-up.
     pub step: Option<usize>,
     /// By kind of operation.
     pub operations: BTreeMap<Kind, Figures>,
 }
 
 impl Step {
-    /// The figures of all intervals of a stretch, added up.
+    /// Summarizes a stage's merged intervals.
     pub fn new(asked_per_second: Option<f64>, whole: &Interval) -> Step {
         let seconds = seconds(whole.from, whole.until);
         let processor_us = whole.processor_time.as_secs_f64() * 1e6 / whole.ended().max(1) as f64;
@@ -187,20 +186,20 @@ impl Step {
     }
 }
 
-/// The figures of an interval, by kind of operation.
+/// An interval's statistics, by operation kind.
 pub fn figures(interval: &Interval) -> BTreeMap<Kind, Figures> {
     let seconds = seconds(interval.from, interval.until);
     let of_kind = |(kind, latencies): (&Kind, &Latencies)| (*kind, Figures::new(latencies, seconds));
     interval.latencies.iter().map(of_kind).collect()
 }
 
-/// How long it was from one moment to another; never nothing, so that one may divide by it.
+/// Elapsed seconds; never zero, so it is safe as a divisor.
 fn seconds(from: Duration, until: Duration) -> f64 {
     until.saturating_sub(from).as_secs_f64().max(1e-9)
 }
 
 impl Figures {
-    /// The figures of operations that ended in so many seconds.
+    /// Statistics of operations completed in `seconds`.
     pub fn new(latencies: &Latencies, seconds: f64) -> Figures {
         let successes = latencies.service_ns.len();
         Figures {
@@ -220,8 +219,7 @@ impl Curves {
     }
 }
 
-/// As many points between the 90th and the 99th percentile as between the 99th and the 99.9th, and so on to the last
-/// operation.
+/// Samples the same number of points per nine, up to the slowest operation.
 fn curve(times_ns: &Histogram<u64>) -> Vec<(f64, f64)> {
     let beyond = (0..).map(|point| 10f64.powf(-f64::from(point) / POINTS_PER_NINE));
     let point = |beyond: f64| (1.0 - beyond, times_ns.value_at_quantile(1.0 - beyond) as f64 / 1_000.0);

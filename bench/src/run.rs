@@ -1,6 +1,6 @@
-//! `evenkeel bench run`: a load on a system that runs already, and what it measures.
+//! `evenkeel bench run`: measures a running system under load.
 //!
-//! What is asked is a plan ([`plan`]), `target` knows how a system is asked, and `output` tells what has ended.
+//! [`plan`] defines the load, `target` drives the system, and `output` reports the results.
 
 pub mod ab;
 pub mod knee;
@@ -19,9 +19,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// How often it is said how many items are there, while they are put.
+/// Progress interval of the preload.
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
-/// What to do if items cannot be put, however long that is tried.
+/// Advice for a preload that exhausts its retries.
 const ADVICE: &str = "if the target is busy, retry later; if it is full, use fewer or smaller items";
 
 /// Arguments of `evenkeel bench run`.
@@ -42,13 +42,13 @@ pub struct RunArguments {
 pub fn run(arguments: &RunArguments, program: &str) -> Result<(), BenchError> {
     let RunArguments { target, load, output } = arguments;
     let plan = load.plan(1)?;
-    // Nobody should wait for the items, only to hear that a file cannot be written.
+    // Report unwritable files before the slow preload.
     output.check()?;
     let subject = Subject::new(target.target.clone(), target.access.clone(), stop_on_signal()?);
     let may_begin = subject.fill(load, &plan)?;
     let mut output = Output::begin(output, subject.setup(load, &plan, program))?;
     if may_begin && let Err(error) = subject.measure(&plan, |interval| output.take(interval)) {
-        // What was measured until then is reported. A disk that is full must not cost a run of days.
+        // Report partial results: a full disk must not lose a run of days.
         return if output.has_begun() { output.end(true).and(Err(error)) } else { Err(error) };
     }
     let is_interrupted = subject.is_stopped();
@@ -69,22 +69,22 @@ fn no_success(results: &Results) -> BenchError {
     BenchError::Check { faults: vec![format!("{}: {why}", results.target)] }
 }
 
-/// What a target said when something went wrong.
+/// Formats a target's error.
 fn words((code, faults): (&String, &Faults)) -> String {
     printable(&format!("{code}: {}", faults.first))
 }
 
-/// Why items cannot be put, and what to do about it if the target may take them later.
+/// The preload error, with advice if it is retryable.
 fn not_put(first: (&String, &Faults)) -> String {
     let reason = format!("cannot load the items: {}", words(first));
     if first.1.kind == FaultKind::Final { reason } else { format!("{reason}; {ADVICE}") }
 }
 
-/// What is measured, by whichever bench.
+/// The system under test, for any benchmark.
 pub struct Subject {
     address: Address,
     access: AccessArguments,
-    /// Whether somebody has ended it.
+    /// Set on interrupt.
     stop: Arc<AtomicBool>,
 }
 
@@ -94,12 +94,12 @@ impl Subject {
         Subject { address, access, stop }
     }
 
-    /// Whether somebody has ended the bench.
+    /// Whether the benchmark was interrupted.
     pub fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// What is known before a plan is carried out.
+    /// Describes the setup of a run.
     pub fn setup(&self, load: &LoadArguments, plan: &Plan, program: &str) -> Setup {
         let AccessArguments { connections, zone, .. } = &self.access;
         let connections = connections.iter().map(|number| ("connections", number.to_string()));
@@ -115,8 +115,7 @@ impl Subject {
         }
     }
 
-    /// Puts each item once, unless the items are there already. Says whether the load may begin; it may not if somebody
-    /// has ended the bench.
+    /// Preloads the items unless they already exist. Returns false if interrupted.
     ///
     /// # Errors
     /// If an item cannot be put.
@@ -124,8 +123,7 @@ impl Subject {
         load.filling(plan).map_or(Ok(!self.is_stopped()), |filling| self.put_all(&filling))
     }
 
-    /// Carries out the plan of a [filling](Plan::filling). Says whether it is complete; it is not if somebody has ended
-    /// the bench.
+    /// Executes a preload plan. Returns false if interrupted.
     ///
     /// # Errors
     /// If an item cannot be put.
@@ -134,7 +132,7 @@ impl Subject {
         eprintln!("{}: loading {items} items into {}", self.address, filling.dataset.table);
         let (mut there, mut next) = (0, PROGRESS_EVERY);
         self.measure(filling, |interval| match interval.faults.iter().next() {
-            // What is in flight when somebody ends the bench has no answer.
+            // An interrupt fails the operations in flight.
             Some(first) if !self.is_stopped() => {
                 Err(BenchError::Phase { phase: "items", reason: not_put(first) })
             }
@@ -155,10 +153,10 @@ impl Subject {
         Ok(true)
     }
 
-    /// Carries out a plan. `take` is called as `watch` of [`evenkeel_load::run()`]; its first error ends the load.
+    /// Executes a plan. `take` acts as `watch` in [`evenkeel_load::run()`]; its first error stops the load.
     ///
     /// # Errors
-    /// That one, or if the target cannot be measured.
+    /// If `take` fails or the target cannot be measured.
     pub fn measure(
         &self,
         plan: &Plan,

@@ -1,4 +1,4 @@
-//! Tables of benches: one at a time, or many, for those that need many partitions. These are numbered from 0.
+//! Creates benchmark tables, singly or, for many partitions, as a series numbered from 0.
 
 use crate::error::BenchError;
 use crate::items;
@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 const PHASE: &str = "creating tables";
-/// Tables that are made at the same time.
+/// Tables created concurrently.
 const MADE_TOGETHER: u32 = 16;
 const ACTIVE_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
@@ -20,10 +20,10 @@ pub fn name(prefix: &str, number: u32) -> String {
     format!("{prefix}-{number}")
 }
 
-/// Makes the first table; yields how many partitions each table has.
+/// Creates the first table and returns the partition count per table.
 ///
 /// # Errors
-/// If the cluster refuses.
+/// If a request fails.
 pub async fn make_first(client: &Client, prefix: &'static str) -> Result<u32, BenchError> {
     make(client, prefix, 0..1).await?;
     let partitions = client.partitions().await.map_err(BenchError::in_phase(PHASE))?;
@@ -31,10 +31,10 @@ pub async fn make_first(client: &Client, prefix: &'static str) -> Result<u32, Be
     Ok(u32::try_from(of_table).expect("a table has few partitions").max(1))
 }
 
-/// Makes these tables and waits until they are active, several at a time. Must run in a `LocalSet`.
+/// Creates tables concurrently and waits until they are active. Must run in a `LocalSet`.
 ///
 /// # Errors
-/// If the cluster refuses, or takes too long.
+/// On a failed request or a timeout.
 pub async fn make(client: &Client, prefix: &'static str, numbers: Range<u32>) -> Result<(), BenchError> {
     let next = Rc::new(Cell::new(numbers.start));
     let makers: Vec<_> = numbers
@@ -57,10 +57,10 @@ pub async fn make(client: &Client, prefix: &'static str, numbers: Range<u32>) ->
     Ok(())
 }
 
-/// Makes a table and waits until it is active.
+/// Creates a table and waits until it is active.
 ///
 /// # Errors
-/// If the cluster refuses, or takes too long.
+/// On a failed request or a timeout.
 pub async fn make_one(client: &Client, table: CreateTable) -> Result<(), BenchError> {
     let name = table.name.clone();
     client.create_table(table).await.map_err(BenchError::in_phase(PHASE))?;

@@ -1,4 +1,4 @@
-//! What is measured: a cluster by its own protocol or over HTTP, another DynamoDB, or another system.
+//! Load targets: Evenkeel over its native protocol or HTTP, any DynamoDB endpoint, or a peer system.
 
 pub mod echo;
 pub mod http;
@@ -23,9 +23,9 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
 
-/// How long a target may take to say something about itself.
+/// Timeout for a target's self-description.
 const TOLD_WITHIN: Duration = Duration::from_secs(5);
-/// How long it may take to make a table. A target that has just started may be slow; the load waits for a minute.
+/// Table creation timeout: long enough for a freshly started target, and below the load's one-minute limit.
 const TABLE_MADE_WITHIN: Duration = Duration::from_secs(50);
 
 /// Arguments that say what is measured.
@@ -72,11 +72,10 @@ pub struct AccessArguments {
     pub peers: PathBuf,
 }
 
-/// Carries out a plan, whatever the target is. `watch` is called with what has ended, every second and at the end of
-/// each stretch.
+/// Executes a plan on any target. Calls `watch` with results every second and at the end of each stage.
 ///
 /// # Errors
-/// If the target cannot be measured at all. What goes wrong later is among the results.
+/// If the load cannot start. Later failures are part of the results.
 pub fn measure(
     address: &Address,
     access: &AccessArguments,
@@ -100,7 +99,7 @@ pub fn measure(
     }
 }
 
-/// What the target says about itself, a fact a line. It is no error if it says nothing.
+/// The target's self-description, one fact per line; may be empty.
 pub fn about(address: &Address, access: &AccessArguments) -> Vec<String> {
     let Ok(runtime) = load::runtime() else { return Vec::new() };
     let told = async {
@@ -114,10 +113,10 @@ pub fn about(address: &Address, access: &AccessArguments) -> Vec<String> {
     told.ok().flatten().unwrap_or_default()
 }
 
-/// Becomes true after SIGINT or SIGTERM, which a thread of its own waits for. The second one ends the process.
+/// Returns a flag that a background thread sets on SIGINT or SIGTERM. A second signal exits the process.
 ///
 /// # Errors
-/// If the system has no thread for it.
+/// If the thread cannot be spawned.
 pub fn stop_on_signal() -> Result<Arc<AtomicBool>, BenchError> {
     const PHASE: &str = "waiting for signals";
     let stop = Arc::new(AtomicBool::new(false));
@@ -146,7 +145,7 @@ async fn listen(stop: Arc<AtomicBool>, mut interrupt: Signal, mut terminate: Sig
     }
 }
 
-/// The part of all connections that a thread has: at least one.
+/// A thread's share of the connections; at least one.
 fn part_of(connections: u32, share: Share) -> u32 {
     let one_more = u32::from(share.thread < connections % share.threads);
     (connections / share.threads + one_more).max(1)

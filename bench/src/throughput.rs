@@ -1,9 +1,8 @@
-//! `evenkeel bench throughput`: whether tables get the throughput that they were promised, whatever their keys do and
-//! whatever their neighbours do.
+//! `evenkeel bench throughput`: checks that tables get their provisioned throughput despite key skew and noisy
+//! neighbours.
 //!
-//! Three nodes and two routers, each a process. Each scenario is played on tables of its own, by clients of the DynamoDB
-//! API, and is held to a bound. A partition may take little here, so that partitions are split before the machine is
-//! full.
+//! Runs three nodes and two routers as processes. Each scenario uses its own tables through the DynamoDB API and must
+//! meet a bound. The partition limit is low, so that partitions split before the machine saturates.
 
 mod answers;
 mod clients;
@@ -34,9 +33,9 @@ use std::time::Duration;
 
 const PHASE: &str = "throughput";
 const ROUTERS: u16 = 2;
-/// Write units that one partition may take in a second.
+/// Write units per second and partition.
 const PARTITION_UNITS: u32 = 1_000;
-/// The limits that a flooded table may have: one partition must be able to take all of it.
+/// Allowed capacity of the flooded table, which must fit in one partition.
 const FLOODED_UNITS: RangeInclusive<i64> = 10..=PARTITION_UNITS as i64;
 /// All scenarios, by their letters.
 const SCENARIOS: &str = "abcde";
@@ -81,11 +80,11 @@ fn letters(text: &str) -> Result<String, String> {
     }
 }
 
-/// What a scenario has shown.
+/// A scenario's result.
 struct Shown {
-    /// In words, with the figures.
+    /// The measured result, as text.
     found: String,
-    /// What they are held to.
+    /// The required bound.
     bound: String,
     is_kept: bool,
     panel: Panel,
@@ -99,8 +98,8 @@ struct Panel {
     marks: Vec<Mark>,
 }
 
-/// Plays the scenarios, prints a line for each, and draws the picture if a file for it is named. Or measures the price of
-/// it all.
+/// Runs the scenarios, prints a line for each, and writes the plot if requested. Alternatively, measures the overhead
+/// of admission control.
 ///
 /// # Errors
 /// See [`BenchError`]; [`BenchError::Check`] if a bound is not kept.
@@ -118,7 +117,7 @@ pub fn run(arguments: &ThroughputArguments) -> Result<(), BenchError> {
         ..LocalConfig::measured(directory.path().to_owned())
     })?;
     let played = play(&cluster, arguments);
-    // Reports the first fault, not those that follow from it.
+    // Report the first error, not its consequences.
     let stopped = cluster.stop();
     let shown = played?;
     stopped?;
@@ -130,7 +129,7 @@ pub fn run(arguments: &ThroughputArguments) -> Result<(), BenchError> {
     if faults.is_empty() { Ok(()) } else { Err(BenchError::Check { faults }) }
 }
 
-/// Plays the scenarios that are asked for, in their order.
+/// Runs the selected scenarios in order.
 fn play(cluster: &LocalCluster, arguments: &ThroughputArguments) -> Result<Vec<(char, Shown)>, BenchError> {
     let config = native::config(&cluster.client_file())?;
     load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
@@ -172,7 +171,7 @@ impl Panel {
     }
 }
 
-/// A line at one height.
+/// A horizontal line.
 fn level(name: &str, value: f64, end: Duration) -> Series {
     Series { name: name.to_owned(), points: vec![(0.0, value), (end.as_secs_f64(), value)] }
 }
@@ -183,7 +182,7 @@ fn marks(label: &str, moments: &[Duration]) -> Vec<Mark> {
     moments.iter().map(mark).collect()
 }
 
-/// A cluster on which scenarios are played.
+/// The cluster that scenarios run on.
 struct Stage {
     client: Client,
     routers: Vec<SocketAddr>,
@@ -196,14 +195,14 @@ impl Stage {
         if self.is_quick { quick } else { whole }
     }
 
-    /// Makes a table with so many write units a second, or on demand.
+    /// Creates a provisioned table, or an on-demand one for `None`.
     async fn make(&self, table: &str, write_units: Option<u64>) -> Result<(), BenchError> {
         let throughput = write_units.map(|write_units| Throughput { read_units: 1, write_units });
         let table = CreateTable { throughput, ..CreateTable::new(table, items::schema()) };
         tables::make_one(&self.client, table).await
     }
 
-    /// Puts the items with the first numbers.
+    /// Preloads the first `items` items.
     async fn fill(&self, table: &str, items: u32) -> Result<(), BenchError> {
         let row = self.client.table(table).await.map_err(BenchError::in_phase(PHASE))?;
         let mut item = items::encoded_item();
@@ -215,7 +214,7 @@ impl Stage {
         Ok(())
     }
 
-    /// How many partitions a table has, and the numbers of so many items that all belong to the first one.
+    /// Returns the table's partition count, and `items` item numbers that all map to its first partition.
     async fn neighbours(&self, table: &str, items: usize) -> Result<(usize, Vec<u32>), BenchError> {
         let partitions = self.client.heat(table).await.map_err(BenchError::in_phase(PHASE))?;
         let end = partitions.first().and_then(|partition| partition.upper.clone());

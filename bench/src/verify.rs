@@ -1,8 +1,7 @@
-//! `evenkeel bench verify`: whether a store answers rightly while many clients use the same keys.
+//! `evenkeel bench verify`: checks a store for linearizability under key contention.
 //!
-//! All that clients ask and hear is written down. It is right if there is one order of the operations, in agreement
-//! with when they began and ended, in which a plain map would have given the same answers (linearizability). How that
-//! is decided, `evenkeel_history` knows.
+//! All requests and responses are recorded. `evenkeel_history` then searches for an order, consistent with real time,
+//! in which a plain map would give the same responses.
 
 mod clients;
 mod way;
@@ -88,7 +87,7 @@ fn read(path: &Path) -> Result<History, BenchError> {
     })
 }
 
-/// Lets clients loose on the target.
+/// Runs the clients against the target.
 fn watch(arguments: &TargetArguments, plan: Plan, stop: Arc<AtomicBool>) -> Result<Seen, BenchError> {
     let TargetArguments { target, access } = arguments;
     let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
@@ -123,7 +122,7 @@ fn summary(seen: &Seen) -> String {
     )
 }
 
-/// Prints that a history is right, or what is wrong with it.
+/// Checks a history and prints the verdict.
 fn judge(history: &History) -> Result<(), BenchError> {
     let refuse = |fault: &str| Err(BenchError::Check { faults: vec![fault.to_owned()] });
     let has_succeeded = |outcome| matches!(outcome, Outcome::Ok { .. } | Outcome::ConditionFailed { .. });
@@ -168,7 +167,7 @@ mod tests {
 
     const PLAN: Plan = Plan { clients: 8, keys: 4, lasts: Duration::from_millis(300) };
 
-    /// A map, which may forget every so many-th write that it has acknowledged.
+    /// A map that optionally loses every n-th acknowledged write.
     struct Store {
         images: RefCell<HashMap<String, Image>>,
         forgets_every: Option<u32>,

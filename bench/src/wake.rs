@@ -1,5 +1,4 @@
-//! The floor under every request to an idle cluster: the time until a sleeping core notices a
-//! packet.
+//! The baseline for requests to an idle cluster: a sleeping core's wake-up latency on a packet.
 
 use crate::error::BenchError;
 use crate::machine;

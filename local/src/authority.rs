@@ -1,6 +1,6 @@
-//! The authority of a cluster: it signs the certificates by which nodes, routers and clients know each other.
+//! The cluster's CA: signs the certificates with which nodes, routers and clients authenticate each other.
 //!
-//! Each certificate carries the names that its owner needs, and no others. This module knows no files.
+//! Each certificate carries only the names its owner needs. This module does no file IO.
 
 use crate::layout::random_u64;
 use evenkeel_model::NodeId;
@@ -15,32 +15,32 @@ use rustls::pki_types::DnsName;
 use std::net::IpAddr;
 use time::{Duration, OffsetDateTime};
 
-/// How many days an authority is good for by default. One that ends before its cluster does is needless trouble.
+/// Default CA validity. It should outlast the cluster.
 pub const AUTHORITY_DAYS: u32 = 7300;
-/// How many days other certificates are good for by default. Some systems take none of an API that lasts for more than 825.
+/// Default validity of other certificates. Some systems reject API certificates valid for more than 825 days.
 pub const CERTIFICATE_DAYS: u32 = 730;
-/// The end of the names that say what somebody is in a cluster.
+/// Suffix of the names that denote a cluster role.
 const ROLES: &str = ".evenkeel";
 
-/// Whom a certificate is for.
+/// The subject of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// A node, which proves which one it is.
+    /// A node, identified by its id.
     Node(NodeId),
-    /// A router, towards nodes.
+    /// A router, as a client of nodes.
     Router,
-    /// A metadata server of its own.
+    /// A dedicated metadata server.
     Metadata,
     /// An application with the client library, or an operator's commands.
     Client,
     /// An operator's tool.
     Admin,
-    /// The API of a router, towards applications that call it by these host names and addresses.
+    /// A router's API, served under these host names and addresses.
     Front(Vec<String>),
 }
 
 impl Owner {
-    /// What its files are called: `node.pem` and `node.key`.
+    /// The file stem, as in `node.pem` and `node.key`.
     pub fn file(&self) -> &'static str {
         match self {
             Owner::Node(_) => "node",
@@ -67,24 +67,24 @@ impl Owner {
     }
 }
 
-/// Whether applications may call a router by this name. One that stands for a role would let its owner pass for a node.
+/// Whether this is a valid API host name. A role name would let its owner impersonate a node.
 pub fn is_host(host: &str) -> bool {
     let name = host.strip_prefix("*.").unwrap_or(host);
     let is_name = DnsName::try_from(name).is_ok() && !name.ends_with('.');
     host.parse::<IpAddr>().is_ok() || is_name && !is_role(host)
 }
 
-/// Whether a name is kept for those who are something in a cluster.
+/// Whether a name is reserved for cluster roles.
 pub fn is_role(host: &str) -> bool {
     host.to_ascii_lowercase().ends_with(ROLES)
 }
 
-/// When certificates are good.
+/// Validity period of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Term {
     /// For this many days from now on.
     Days(u32),
-    /// Whatever a clock says.
+    /// Valid at any time.
     Always,
 }
 
@@ -96,19 +96,19 @@ pub struct Identity {
     pub key: String,
 }
 
-/// Why an authority cannot be used, or does not sign.
+/// Why a CA cannot be opened or cannot sign.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    /// A key is unusable, or a signature could not be made.
+    /// A key is unusable, or signing failed.
     #[error("{0}")]
     Sign(#[from] rcgen::Error),
-    /// The authority's certificate is unusable.
+    /// The CA certificate is unusable.
     #[error("the CA certificate: {0}")]
     Certificate(#[from] UnusableCertificate),
     /// The key belongs to none of the certificates.
     #[error("the CA key does not match the CA certificate")]
     Strangers,
-    /// No application could use the name, or its owner could pass for somebody else.
+    /// The host name is invalid or would allow impersonation.
     #[error("{host:?} is not a valid host name or address for a router")]
     Host {
         /// The name.
@@ -125,7 +125,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Makes an authority.
+    /// Creates a CA.
     ///
     /// # Errors
     /// If there is no randomness.
@@ -137,8 +137,7 @@ impl Authority {
         Authority::open(params.self_signed(&key)?.pem(), &key.serialize_pem())
     }
 
-    /// An authority that was made before, from PEM. Beside its own certificate there may be those of others that are to
-    /// be trusted too.
+    /// Opens an existing CA from PEM. `certificates` may also contain other trusted CAs.
     ///
     /// # Errors
     /// See [`AuthorityError`].
@@ -153,22 +152,22 @@ impl Authority {
         Ok(Authority { certificates, own, ends, issuer })
     }
 
-    /// The certificates of whom everybody in the cluster trusts, in PEM.
+    /// The cluster's trusted CA certificates, in PEM.
     pub fn certificates(&self) -> &str {
         &self.certificates
     }
 
-    /// When it ends, in seconds since 1970. What it signs is good for no longer.
+    /// Expiry in Unix seconds. No certificate it signs is valid longer.
     pub fn ends_s(&self) -> i64 {
         self.own.ends_s
     }
 
-    /// Its private key, in PEM. Whoever has it can pass for anybody.
+    /// The private key, in PEM. It allows impersonating any role.
     pub fn key(&self) -> String {
         self.issuer.key().serialize_pem()
     }
 
-    /// Makes a certificate with a fresh key. It ends no later than the authority's own.
+    /// Issues a certificate with a new key. It expires no later than the CA.
     ///
     /// # Errors
     /// See [`AuthorityError`].
@@ -178,13 +177,13 @@ impl Authority {
         Ok(Identity { certificate, key: key.serialize_pem() })
     }
 
-    /// Whether it has signed a certificate of somebody else.
+    /// Whether this CA issued the certificate. False for its own.
     pub fn has_signed(&self, certificate: &Certificate) -> bool {
         !certificate.is_authority && certificate.is_signed_by(&self.own)
     }
 
-    /// Makes a certificate for the same names and the same key, in PEM. So the key need not be here, and the new
-    /// certificate fits the key that its owner has.
+    /// Issues a PEM certificate for the same names and public key, so renewal needs no private key and the owner keeps
+    /// its own.
     ///
     /// # Errors
     /// See [`AuthorityError`].
@@ -216,7 +215,7 @@ impl Authority {
 fn params(subject: &str, names: Vec<String>, term: Term) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name.push(DnType::CommonName, subject);
-    // By default it follows from the key, which a renewed certificate keeps.
+    // The default derives from the key, which a renewal keeps.
     params.serial_number = Some(SerialNumber::from(random_u64()));
     if let Term::Days(days) = term {
         let now = OffsetDateTime::now_utc();

@@ -1,11 +1,10 @@
-//! The directory of an authority. Under it stands a directory for each machine, with all certificates and keys that
-//! belong there.
+//! The CA directory, with one subdirectory of certificates and keys per machine.
 //!
 //! ```text
-//! DIR/ca.pem              whom everybody in the cluster trusts
-//! DIR/ca.key              the authority's private key: whoever has it can pass for anybody
+//! DIR/ca.pem              the trusted CA certificates
+//! DIR/ca.key              the CA's private key, which allows impersonating any role
 //! DIR/MACHINE/ca.pem      a copy
-//! DIR/MACHINE/node.pem    the certificate of the node there, and node.key; also metadata, router, client and http
+//! DIR/MACHINE/node.pem    the node's certificate, and node.key; also metadata, router, client and http
 //! ```
 
 use crate::authority::{Authority, AuthorityError, Identity, Owner, Term};
@@ -20,44 +19,44 @@ use std::path::{Component, Path, PathBuf};
 
 const AUTHORITY_KEY: &str = "ca.key";
 
-/// Why certificates are not made, renewed or shown.
+/// Why certificates cannot be issued, renewed or listed.
 #[derive(Debug, thiserror::Error)]
 pub enum BundleError {
     /// A file or directory cannot be read or written.
     #[error("{}: {source}", path.display())]
     File {
-        /// Which one.
+        /// The path.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// There is no authority.
+    /// The directory has no CA.
     #[error("{} contains no CA; create one with `evenkeel certs init`", directory.display())]
     NoAuthority {
         /// The directory.
         directory: PathBuf,
     },
-    /// The authority does not work, or does not sign.
+    /// The CA is unusable or cannot sign.
     #[error("{}: {source}", directory.display())]
     Authority {
         /// Its directory.
         directory: PathBuf,
-        /// Why.
+        /// The cause.
         source: AuthorityError,
     },
-    /// The file is there already, and a machine may use it.
+    /// The file already exists and may be in use.
     #[error("{} already exists; use `evenkeel certs renew` to renew certificates", path.display())]
     Exists {
         /// The file.
         path: PathBuf,
     },
-    /// The name of a machine is also that of a directory.
+    /// The machine name is not a valid directory name.
     #[error("{name:?} cannot be the name of a machine's directory")]
     Machine {
         /// The name.
         name: String,
     },
-    /// A file holds something else.
+    /// A file holds no usable certificate.
     #[error("{}: {source}", path.display())]
     Unusable {
         /// The file.
@@ -67,17 +66,17 @@ pub enum BundleError {
     },
 }
 
-/// An authority, and what it has signed for machines.
+/// A CA and the certificates it has issued to machines.
 pub struct Bundles {
     directory: PathBuf,
     authority: Authority,
 }
 
 impl Bundles {
-    /// Makes an authority, in a directory that only its owner can read.
+    /// Creates a CA in a directory that only its owner can read.
     ///
     /// # Errors
-    /// See [`BundleError`]; an authority that is there is left alone.
+    /// See [`BundleError`]; an existing CA is not overwritten.
     pub fn make(directory: &Path, term: Term) -> Result<Bundles, BundleError> {
         let (certificates, key) = (directory.join(AUTHORITY), directory.join(AUTHORITY_KEY));
         refuse_present(&[&certificates, &key])?;
@@ -90,7 +89,7 @@ impl Bundles {
         Ok(Bundles { directory: directory.to_owned(), authority })
     }
 
-    /// Opens the authority of a directory.
+    /// Opens the CA in a directory.
     ///
     /// # Errors
     /// See [`BundleError`].
@@ -107,12 +106,12 @@ impl Bundles {
         Ok(Bundles { directory: directory.to_owned(), authority })
     }
 
-    /// When the authority ends, in seconds since 1970, and with it all certificates.
+    /// Expiry of the CA, and so of all its certificates, in Unix seconds.
     pub fn ends_s(&self) -> i64 {
         self.authority.ends_s()
     }
 
-    /// Where a machine's files are.
+    /// The directory of a machine's files.
     ///
     /// # Errors
     /// [`BundleError::Machine`].
@@ -124,7 +123,7 @@ impl Bundles {
         }
     }
 
-    /// Whether a machine has a certificate for this use, whoever has signed it.
+    /// Whether a machine has a certificate for this role, from any CA.
     ///
     /// # Errors
     /// [`BundleError::Machine`].
@@ -132,10 +131,10 @@ impl Bundles {
         Ok(files(&self.bundle(machine)?, owner.file()).certificate.exists())
     }
 
-    /// Makes a certificate with its key for a machine.
+    /// Issues a certificate and key for a machine.
     ///
     /// # Errors
-    /// See [`BundleError`]; files that are there are left alone.
+    /// See [`BundleError`]; existing files are not overwritten.
     pub fn add(&self, machine: &str, owner: &Owner, term: Term) -> Result<IdentityFiles, BundleError> {
         let bundle = self.bundle(machine)?;
         let made = files(&bundle, owner.file());
@@ -149,7 +148,7 @@ impl Bundles {
         Ok(made)
     }
 
-    /// The machines that have certificates of this authority.
+    /// The machines that have certificates from this CA.
     ///
     /// # Errors
     /// See [`BundleError`].
@@ -163,8 +162,8 @@ impl Bundles {
         Ok(machines)
     }
 
-    /// Renews the certificates of a machine, for the keys that it has. Yields the files that are new; those of other
-    /// authorities are left alone.
+    /// Renews a machine's certificates for their existing keys and returns the rewritten files. Skips certificates from
+    /// other CAs.
     ///
     /// # Errors
     /// See [`BundleError`].
@@ -182,7 +181,7 @@ impl Bundles {
         Ok(renewed)
     }
 
-    /// The files of a directory that begin with a certificate of this authority.
+    /// The files in a directory whose first certificate was issued by this CA.
     fn signed(&self, directory: &Path) -> Result<Vec<(PathBuf, Certificate)>, BundleError> {
         let mut signed = Vec::new();
         for path in entries(directory)?.into_iter().filter(|path| is_pem(path)) {
@@ -193,7 +192,7 @@ impl Bundles {
     }
 }
 
-/// The certificates of a file, or of the files `*.pem` in a directory and in the directories there.
+/// The certificates in a file, or in the `*.pem` files of a directory and its subdirectories.
 ///
 /// # Errors
 /// See [`BundleError`].
@@ -229,7 +228,7 @@ fn read(path: &Path) -> Result<Vec<Certificate>, BundleError> {
     }
 }
 
-/// What is in a directory, by name.
+/// The directory's entries, sorted by name.
 fn entries(directory: &Path) -> Result<Vec<PathBuf>, BundleError> {
     let read = fs::read_dir(directory).map_err(file_error(directory))?;
     let paths: io::Result<Vec<PathBuf>> = read.map(|entry| entry.map(|entry| entry.path())).collect();

@@ -1,8 +1,7 @@
-//! Throw-away identities for a cluster on one machine: one certificate for each node and each role, from an
-//! authority that exists only while it signs.
+//! Throw-away identities for a local cluster: one certificate per node and role, from an ephemeral CA.
 //!
-//! The authority's key is never written down, so nobody can sign further identities with it. All identities
-//! are made with the cluster's directory, including those of future nodes.
+//! The CA key is never stored, so it cannot sign later. All identities, including those of future nodes, are created
+//! with the cluster directory.
 
 use crate::authority::{Authority, AuthorityError, Identity, Owner, Term};
 use evenkeel_driver::{make_directory, write_file};
@@ -15,10 +14,10 @@ use std::path::{Path, PathBuf};
 /// Nodes that get an identity in a cluster on this machine, numbered from 1: `node-<number>.pem` and
 /// `node-<number>.key`.
 pub const NODES: u32 = 16;
-/// File of the authority's certificate.
+/// File name of the CA certificate.
 pub const AUTHORITY: &str = "ca.pem";
 
-/// Why the identities could not be made.
+/// Why the identities could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
     /// A file could not be written.
@@ -26,7 +25,7 @@ pub enum CertificateError {
     Write {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
     /// A certificate could not be signed.
@@ -37,7 +36,7 @@ pub enum CertificateError {
 /// Files of one identity.
 #[derive(Clone, Debug)]
 pub struct IdentityFiles {
-    /// The authority's certificate.
+    /// The CA certificate.
     pub ca: PathBuf,
     /// The identity's certificate.
     pub certificate: PathBuf,
@@ -59,18 +58,18 @@ pub fn node(id: u32) -> String {
     format!("node-{id}")
 }
 
-/// Whether a directory holds the identities that [`make`] makes, of [`NODES`] nodes. Those of earlier versions lack that
-/// of metadata servers, which few clusters need.
+/// Whether a directory holds the identities that [`make`] creates for [`NODES`] nodes. Earlier versions did not create
+/// the metadata server identity, which few clusters need.
 pub fn are_made(directory: &Path, needs_metadata: bool) -> bool {
     let has = |name: &str| files(directory, name).key.exists();
-    // The authority's certificate is written last.
+    // The CA certificate is written last.
     directory.join(AUTHORITY).exists()
         && has(&node(NODES))
         && (!needs_metadata || has(Owner::Metadata.file()))
 }
 
-/// Makes an authority and an identity for each role and for this many nodes, in files of a directory that only
-/// their owner can read. Identities that are there are replaced.
+/// Creates a CA and an identity for each role and for `nodes` nodes, readable by the owner only. Replaces existing
+/// identities.
 ///
 /// # Errors
 /// See [`CertificateError`].

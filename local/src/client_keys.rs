@@ -1,10 +1,10 @@
-//! The keys of the file that tells native clients and commands where a cluster is, `client.toml`.
+//! The keys of `client.toml`, the connection settings of native clients and commands.
 //!
-//! They stand here and not beside the type that reads them, because applications compile that too.
+//! They are kept apart from the type that parses them, which is compiled into applications.
 
 use evenkeel_process::keys::{Key, Section, Takes, tls};
 
-/// All of them.
+/// All keys, by section.
 pub const CLIENT_KEYS: &[Section] = &[
     Section { name: "", is_list: false, text: "", keys: TOP },
     Section {

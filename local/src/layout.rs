@@ -1,4 +1,4 @@
-//! The files of a cluster on this machine: the settings it was made with, and the configuration of each process.
+//! The files of a local cluster: its creation settings and each process's configuration.
 
 use crate::certificates::{self, IdentityFiles};
 use crate::client_keys::CLIENT_KEYS;
@@ -34,40 +34,39 @@ const CORES_PER_NODE_DEFAULT: u16 = 1;
 const NODES_MAX: u16 = 9;
 const CORES_PER_NODE_MAX: u16 = 16;
 const METADATA_SERVERS_MAX: u16 = 9;
-/// The range in which UDP ports for nodes are chosen: below the ports that the kernel hands out by itself.
+/// UDP port range for nodes, below the kernel's ephemeral ports.
 const PORTS: std::ops::Range<u16> = 10_000..30_000;
 pub const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Segments small enough that a fresh cluster is ready within a second.
 const WAL_SEGMENT_BYTES: u64 = 8 << 20;
-/// The least memory that a shard needs.
+/// Minimum memory per shard.
 const SHARD_MEMORY_BYTES_MIN: u64 = 32 << 20;
-/// One part in this many of a shard's memory is left for everything else: frames, buffers, connections, the program.
+/// 1/N of a shard's memory is reserved for overhead: frames, buffers, connections, code.
 const MEMORY_TO_REST: u64 = 8;
-/// One part in this many of all memory is for answers that clients have not read yet: half of what is left for
-/// everything else.
+/// 1/N of all memory buffers responses that clients have not read yet: half of the overhead reserve.
 const ANSWERS_PART: usize = 16;
-/// Space for the log of a shard.
+/// WAL space per shard.
 const WAL_BYTES_MAX: u64 = 512 << 20;
-/// Copies of partition 0, if there are as many zones.
+/// Replicas of partition 0, given enough zones.
 const CATALOGUE_COPIES: usize = 3;
 /// The directory of the archive.
 const ARCHIVE: &str = "archive";
 /// The directory with the buckets of exports and imports.
 const BUCKETS: &str = "buckets";
-/// How long what was written may wait before it is archived: nobody wants to wait in a tutorial.
+/// Maximum delay before writes are archived. Short, to suit tutorials.
 const ARCHIVED_EVERY_SECONDS: u32 = 5;
 
-/// The settings that a directory was made with.
+/// The settings a directory was created with.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Made {
     pub cluster: String,
     pub nodes: u16,
-    /// Nothing if each node has a zone of its own.
+    /// `None` for one zone per node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     zones: Option<u16>,
     pub cores_per_node: u16,
-    /// Whether all nodes have been ready once; the cluster is then never formed again.
+    /// Whether all nodes have been ready once; the cluster is then never bootstrapped again.
     #[serde(default)]
     pub formed: bool,
 }
@@ -85,7 +84,7 @@ impl Made {
 }
 
 impl LocalConfig {
-    /// What the cluster asks of its machine, unless its directory was made with other numbers than the usual ones.
+    /// The cluster's resource requirements, unless its directory was created with non-default counts.
     pub fn needs(&self) -> Needs {
         let nodes = self.nodes.unwrap_or(NODES_DEFAULT);
         let cores = usize::from(nodes) * usize::from(self.cores_per_node.unwrap_or(CORES_PER_NODE_DEFAULT))
@@ -104,7 +103,7 @@ pub fn check_flags(config: &LocalConfig) -> Result<(), LocalError> {
         ("--nodes", config.nodes, NODES_MAX),
         ("--zones", config.zones, NODES_MAX),
         ("--cores-per-node", config.cores_per_node, CORES_PER_NODE_MAX),
-        // There need not be any.
+        // Zero is allowed.
         ("--metadata-servers", Some(config.metadata_servers.max(1)), METADATA_SERVERS_MAX),
     ];
     for (flag, value, max) in flags {
@@ -120,7 +119,7 @@ fn zone(index: u16) -> String {
     char::from(b'a' + index as u8).to_string()
 }
 
-/// Refuses a zone for the router in which no node is.
+/// Rejects a router zone that has no node.
 pub fn check_zone(asked: Option<&str>, zones: u16) -> Result<(), LocalError> {
     match asked {
         Some(asked) if !(0..zones).any(|index| zone(index) == asked) => {
@@ -130,7 +129,7 @@ pub fn check_zone(asked: Option<&str>, zones: u16) -> Result<(), LocalError> {
     }
 }
 
-/// Makes the directory, or refuses one that holds files of others; nothing is written there.
+/// Creates the directory. Rejects one that holds unrelated files, without writing to it.
 pub fn refuse_foreign(data: &Path) -> Result<(), LocalError> {
     let unusable = |source| LocalError::Directory { data: data.to_owned(), source };
     make_directory(data).map_err(unusable)?;
@@ -147,8 +146,7 @@ pub fn refuse_foreign(data: &Path) -> Result<(), LocalError> {
     Ok(())
 }
 
-/// Makes sure that no other process runs the cluster of this directory, before anything in it is
-/// touched.
+/// Locks the directory against other processes, before anything in it is modified.
 pub fn lock(data: &Path) -> Result<fs::File, LocalError> {
     let path = data.join(LOCK_FILE);
     let file = fs::File::create(&path).map_err(file_error(&path))?;
@@ -159,7 +157,7 @@ pub fn lock(data: &Path) -> Result<fs::File, LocalError> {
     }
 }
 
-/// Makes the directory, or compares the configuration with the settings that it was made with.
+/// Creates the directory, or checks the configuration against its creation settings.
 pub fn prepare(config: &LocalConfig) -> Result<Made, LocalError> {
     let certs = config.data.join(CERTIFICATES);
     if !certificates::are_made(&certs, config.metadata_servers > 0) {
@@ -194,17 +192,17 @@ fn make(config: &LocalConfig) -> Result<Made, LocalError> {
     Ok(made)
 }
 
-/// An id that no other cluster has.
+/// A unique cluster id.
 pub fn new_cluster_id() -> String {
     format!("{:016x}{:016x}", random_u64(), random_u64())
 }
 
-/// A number that nobody can guess.
+/// An unpredictable number.
 pub fn random_u64() -> u64 {
     getrandom::u64().expect("the kernel's random source works on every supported kernel")
 }
 
-/// Takes note that all nodes are ready, and writes into their configurations that there is nothing left to form.
+/// Records that all nodes are ready, and disables bootstrap in their configurations.
 pub fn formed(
     config: &LocalConfig,
     made: &mut Made,
@@ -219,7 +217,7 @@ pub fn formed(
     Ok(())
 }
 
-/// The addresses where the nodes listened before, if those ports are free, and those of the metadata servers behind them.
+/// The nodes' previous addresses, if those ports and the metadata server ports after them are free.
 pub fn former_entries(config: &LocalConfig, made: &Made) -> Option<Vec<NodeEntry>> {
     let former: NodeConfig = read_toml(&node_file(&config.data, 1)).ok()?;
     let nodes = former.cluster.nodes;
@@ -232,7 +230,7 @@ pub fn former_entries(config: &LocalConfig, made: &Made) -> Option<Vec<NodeEntry
     (nodes.len() == usize::from(made.nodes) && are_free).then_some(nodes)
 }
 
-/// Chooses free ports for the nodes, with so many free ones behind them for metadata servers.
+/// Chooses free ports for the nodes, followed by free ports for the metadata servers.
 pub fn choose_entries(made: &Made, metadata_servers: u16) -> Result<Vec<NodeEntry>, LocalError> {
     let ports = made.nodes * made.cores_per_node + metadata_servers;
     let span = PORTS.end - PORTS.start - ports;
@@ -304,7 +302,7 @@ fn node_config(
         },
         tls: tls_section(Path::new("../certs"), &certificates::node(id)),
         storage: storage.clone(),
-        // Most tutorials make tables of a few units a second.
+        // Most tutorials create tables with a few units per second.
         admission: AdmissionSection { throttle: false, ..AdmissionSection::default() },
         archive: config.archives.then(|| ArchiveSection {
             when: When::Asked,
@@ -349,7 +347,7 @@ pub fn tls_section(directory: &Path, role: &str) -> TlsSection {
     TlsSection { ca, certificate, key }
 }
 
-/// Any shard tells where the others are. One of each node is listed, so that a node may be away.
+/// Any shard can serve as a seed. One per node is listed, in case a node is down.
 fn seeds(entries: &[NodeEntry]) -> Vec<String> {
     entries.iter().map(|entry| SocketAddr::new(HOST, entry.port).to_string()).collect()
 }
@@ -359,8 +357,7 @@ pub fn router_file(data: &Path, number: u16) -> PathBuf {
     data.join(format!("{}.toml", routers::name(number)))
 }
 
-/// Writes the configurations of native clients and of the routers that listen at these addresses; yields the files of
-/// the routers.
+/// Writes the configurations of native clients and of the routers at these addresses. Returns the router files.
 pub fn write_clients(
     config: &LocalConfig,
     made: &Made,
@@ -393,7 +390,7 @@ fn router_config(config: &LocalConfig, made: &Made, entries: &[NodeEntry]) -> Ro
         http: HttpSection {
             listen: config.http,
             region: "us-east-1".to_owned(),
-            // The nodes and the programs that ask them run on the same processors.
+            // Nodes and their clients share the same CPUs.
             workers: router::workers_default().div_ceil(2),
             connections_max: router::connections_default(),
             answer_bytes_max: ((config.memory_mib as usize) << 20) / ANSWERS_PART,
@@ -401,7 +398,7 @@ fn router_config(config: &LocalConfig, made: &Made, entries: &[NodeEntry]) -> Ro
             trace_every: 0,
             tls: None,
         },
-        // Tutorials make tables of 1 to 5 units.
+        // Tutorials create tables with 1 to 5 units.
         admission: router::AdmissionSection { throttle: false },
         admin: AdminSection { listen: config.admin },
         cluster: router::ClusterSection {
@@ -443,8 +440,7 @@ pub fn write_documented(path: &Path, keys: &[Section], value: &impl Serialize) -
     write(path, &text)
 }
 
-/// Writes a file so that a crash, even of the machine, leaves either the old one or the new one. A file that has this
-/// text already is left alone, because a full disk has no room for another one.
+/// Replaces a file atomically and durably. Skips the write if the content is unchanged, because the disk may be full.
 pub fn write(path: &Path, text: &str) -> Result<(), LocalError> {
     if fs::read_to_string(path).is_ok_and(|present| present == text) {
         return Ok(());

@@ -1,25 +1,25 @@
-//! A whole cluster on this machine: what `evenkeel dev` runs and the benches measure.
+//! A complete cluster on one machine: what `evenkeel dev` runs and the benchmarks measure.
 //!
-//! It writes the configuration files of nodes, metadata servers and routers. Then it either runs them all in this
-//! process, by the functions that their own processes call, or starts and watches those processes. They speak only QUIC
-//! with each other, and durability is never relaxed. The differences from production are all in those files: smaller
-//! log segments, threads that are not bound to processors, throw-away certificates, free ports.
+//! It writes the configuration files of nodes, metadata servers and routers, then either runs them in-process through
+//! their usual entry points or starts and supervises them as processes. They communicate only over QUIC, and durability
+//! is never relaxed. All differences from production are in those files: smaller WAL segments, no CPU pinning,
+//! throw-away certificates, free ports.
 //!
 //! ```text
-//! DIR/local.toml                 what the directory was made with
+//! DIR/local.toml                 the creation settings
 //! DIR/lock                       locked by the process that runs the cluster
-//! DIR/certs/                     an authority's certificate and one identity a role
-//! DIR/node-1/node.toml, data/    one directory a node
-//! DIR/router.toml                the router's configuration; that of a second one is router-2.toml
-//! DIR/metadata-1.toml            that of a metadata server, if there are any of their own
-//! DIR/client.toml                what a native client needs to connect
-//! DIR/users.key                  what the secrets of users are sealed under
-//! DIR/archive/                   the archive; empty until somebody wants one
-//! DIR/buckets/                   the buckets of exports and imports, if there are any
-//! DIR/node-1.pid, router.pid     where they are processes of their own: their ids
+//! DIR/certs/                     the CA certificate and one identity per role
+//! DIR/node-1/node.toml, data/    one directory per node
+//! DIR/router.toml                the router's configuration; router-2.toml for a second one
+//! DIR/metadata-1.toml            a dedicated metadata server's configuration, if any
+//! DIR/client.toml                connection settings for native clients
+//! DIR/users.key                  the key that encrypts user secrets
+//! DIR/archive/                   the archive; empty until archiving is enabled
+//! DIR/buckets/                   the buckets of exports and imports, if any
+//! DIR/node-1.pid, router.pid     process ids, when run as separate processes
 //! ```
 //!
-//! The authority that signs the certificates serves clusters of many machines too ([`authority`], [`bundles`]).
+//! The CA also serves multi-machine clusters ([`authority`], [`bundles`]).
 
 pub mod authority;
 pub mod bundles;
@@ -54,48 +54,46 @@ use std::sync::atomic::AtomicBool;
 use threads::Threads;
 use waiting::{Waiting, await_catalogue};
 
-/// What cluster to run.
+/// Configuration of a local cluster.
 #[derive(Clone)]
 pub struct LocalConfig {
-    /// Its directory, made if it does not exist.
+    /// The cluster directory, created if missing.
     pub data: PathBuf,
-    /// Number of nodes; by default what the directory was made with, or three.
+    /// Number of nodes. Defaults to the creation setting, or three.
     pub nodes: Option<u16>,
-    /// Number of zones, to which nodes belong in turn; by default what the directory was made with, or one for each
-    /// node.
+    /// Number of zones, assigned to nodes round-robin. Defaults to the creation setting, or one per node.
     pub zones: Option<u16>,
-    /// Shards of each node; by default what the directory was made with, or one.
+    /// Shards per node. Defaults to the creation setting, or one.
     pub cores_per_node: Option<u16>,
-    /// Number of metadata servers of their own. Without any the nodes that hold the catalogue serve metadata.
+    /// Number of dedicated metadata servers. With 0, the catalogue's nodes serve metadata.
     pub metadata_servers: u16,
     /// Where the DynamoDB API listens; port 0 for any free one.
     pub http: SocketAddr,
     /// Where the admin endpoint listens; port 0 for any free one.
     pub admin: SocketAddr,
-    /// The zone of the router, whose replicas answer eventually consistent reads; if this is nothing, leaders answer
-    /// them.
+    /// The router's zone, whose replicas serve eventually consistent reads. If `None`, leaders serve them.
     pub zone: Option<String>,
-    /// Whether nodes and router are processes of their own.
+    /// Whether nodes and routers run as separate processes.
     pub processes: bool,
     /// Whether the router verifies signatures.
     pub authentication: AuthenticationMode,
     /// Whether the router accepts settings that would protect data although they have no effect.
     pub accept_without_effect: bool,
-    /// Memory of all shards together, in MiB: one half for data that is not in trees yet, the other for pages of trees.
+    /// Total memory of all shards, in MiB: half for memtables, half for the page cache.
     pub memory_mib: u32,
-    /// How long a node may be down before its copies are made on others; by default as in any cluster.
+    /// How long a node may be down before its replicas are recreated elsewhere; `None` for the default.
     pub replace_after_seconds: Option<u32>,
-    /// Whether requests above a table's throughput are refused. They are counted anyway.
+    /// Whether requests above a table's throughput are throttled. They are metered either way.
     pub throttle: bool,
-    /// The throughput that one partition may take, in write units a second; by default as in any cluster.
+    /// Throughput limit per partition, in write units per second; `None` for the default.
     pub partition_units: Option<u32>,
-    /// Whether tables can be archived and restored. It costs some space for logs, and nothing else until somebody does that.
+    /// Whether tables can be archived and restored. Until used, this only costs some WAL space.
     pub archives: bool,
-    /// Number of routers. The second one listens on the ports behind those of the first, and so on.
+    /// Number of routers. They listen on consecutive ports.
     pub routers: u16,
     /// What the admin endpoint shows, if the router is part of this process.
     pub metrics: MetricsRenderer,
-    /// Ends a start that is under way when this becomes true.
+    /// Set to cancel startup.
     pub given_up: Arc<AtomicBool>,
 }
 
@@ -138,20 +136,20 @@ impl LocalConfig {
 /// Why a cluster did not start or stop.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
-    /// A flag contradicts a limit.
+    /// A flag is out of range.
     #[error("{flag} {value}: must be between 1 and {max}")]
     Flag {
         /// The flag.
         flag: &'static str,
-        /// What it was.
+        /// The given value.
         value: u16,
-        /// Most that is allowed.
+        /// The maximum.
         max: u16,
     },
     /// No node is in the zone of the router.
     #[error("--zone {zone}: the zones of this cluster are a to {last}")]
     Zone {
-        /// What it was.
+        /// The given zone.
         zone: String,
         /// The zone of the last node.
         last: String,
@@ -159,32 +157,32 @@ pub enum LocalError {
     /// The shards need more memory.
     #[error("--memory-mib {mib}: this many shards need at least {least_mib}")]
     Memory {
-        /// What it was.
+        /// The given value.
         mib: u32,
-        /// What is needed.
+        /// The minimum.
         least_mib: u64,
     },
-    /// A flag contradicts what the directory was made with.
+    /// A flag conflicts with the directory's creation settings.
     #[error("{} was created with {flag} {made}, not {asked}; omit the flag, or choose another directory", data.display())]
     Made {
         /// The directory.
         data: PathBuf,
         /// The flag.
         flag: &'static str,
-        /// What it was made with.
+        /// The value at creation.
         made: u16,
-        /// What was asked for.
+        /// The requested value.
         asked: u16,
     },
-    /// The directory cannot be made or used.
+    /// The directory cannot be created or used.
     #[error("cannot store data in {}: {source}; choose another directory", data.display())]
     Directory {
         /// The directory.
         data: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: std::io::Error,
     },
-    /// The directory is not empty and was not made by this program.
+    /// The directory is not empty and was not created by this program.
     #[error("{} is not empty and holds no local.toml; choose another directory", data.display())]
     Foreign {
         /// The directory.
@@ -201,10 +199,10 @@ pub enum LocalError {
     File {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: std::io::Error,
     },
-    /// A file is not what was written there.
+    /// A file is malformed.
     #[error("{}: {reason}", path.display())]
     Malformed {
         /// The file.
@@ -212,10 +210,10 @@ pub enum LocalError {
         /// What is wrong with it.
         reason: String,
     },
-    /// The key file could not be made.
+    /// The key file could not be created.
     #[error(transparent)]
     KeyFile(#[from] KeyFileError),
-    /// The identities could not be made.
+    /// The identities could not be created.
     #[error(transparent)]
     Certificates(#[from] CertificateError),
     /// No free ports were found.
@@ -233,13 +231,13 @@ pub enum LocalError {
     Listen {
         /// Where the router was to listen.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: std::io::Error,
     },
-    /// A process of an earlier run is still there.
+    /// A process from an earlier run is still alive.
     #[error("{name} from an earlier run (process {pid}) is still running; stop it first")]
     Former {
-        /// What it is called.
+        /// Its name.
         name: String,
         /// Its id.
         pid: u32,
@@ -247,15 +245,15 @@ pub enum LocalError {
     /// A process did not become ready.
     #[error("{name} exited before it was ready ({reason})")]
     Process {
-        /// What it is called.
+        /// Its name.
         name: String,
-        /// How it ended.
+        /// How it exited.
         reason: String,
     },
-    /// The start was given up on request.
+    /// Startup was cancelled.
     #[error("stopped during startup")]
     GivenUp,
-    /// A node did not start, or stopped by itself.
+    /// A node did not start, or stopped unexpectedly.
     #[error(transparent)]
     Node(#[from] NodeError),
     /// The router did not start.
@@ -274,11 +272,11 @@ pub struct LocalCluster {
     _lock: fs::File,
 }
 
-/// What a cluster consists of.
+/// The components of a cluster.
 enum Parts {
     /// Threads of this process.
     Threads(Threads),
-    /// Processes that this one watches. Metadata servers and routers need the nodes, and are among the others.
+    /// Supervised child processes. `others` are the metadata servers and routers, which depend on the nodes.
     Processes { nodes: Vec<Watched>, others: Vec<Watched> },
 }
 
@@ -318,7 +316,7 @@ impl LocalCluster {
         Ok(LocalCluster { data: config.data, node_count, routers, parts, _lock: lock })
     }
 
-    /// Where the DynamoDB API listens; of several routers the first one's.
+    /// The first router's DynamoDB API address.
     pub fn endpoint(&self) -> SocketAddr {
         self.routers[0].http
     }
@@ -328,7 +326,7 @@ impl LocalCluster {
         self.routers.iter().map(|router| router.http).collect()
     }
 
-    /// Where the admin endpoint listens; of several routers the first one's.
+    /// The first router's admin address.
     pub fn admin(&self) -> SocketAddr {
         self.routers[0].admin
     }
@@ -338,7 +336,7 @@ impl LocalCluster {
         self.data.join(CLIENT_FILE)
     }
 
-    /// The file with the key under which the secrets of users are sealed.
+    /// The file with the key that encrypts user secrets.
     pub fn key_file(&self) -> PathBuf {
         self.data.join(KEY_FILE)
     }
@@ -348,7 +346,7 @@ impl LocalCluster {
         self.data.join(format!("node-{node}.pid"))
     }
 
-    /// Lets a node that is a process of its own stay away once it has ended, as if its machine was lost.
+    /// Disables restarts of a node process, to simulate a lost machine.
     pub fn keep_away(&self, node: u32) {
         if let Parts::Processes { nodes, .. } = &self.parts {
             processes::keep_away(nodes, &self.pid_file(node));
@@ -360,8 +358,8 @@ impl LocalCluster {
         self.node_count
     }
 
-    /// Resolves when a node or a metadata server of this process has stopped by itself; [`LocalCluster::stop`] then tells
-    /// why. The others run on without nodes that were removed from the cluster. Processes are started again instead.
+    /// Resolves when an in-process node or metadata server stops unexpectedly; [`LocalCluster::stop`] then returns the
+    /// cause. Nodes removed from the cluster do not count. Separate processes are restarted instead.
     pub async fn node_ended(&mut self) {
         match &mut self.parts {
             Parts::Threads(threads) => threads.ended().await,
@@ -369,7 +367,7 @@ impl LocalCluster {
         }
     }
 
-    /// Stops everything in order.
+    /// Stops everything gracefully.
     ///
     /// # Errors
     /// The first node or metadata server that had failed.
@@ -385,7 +383,7 @@ impl LocalCluster {
     }
 }
 
-/// Starts everything as processes; yields where the routers listen, too.
+/// Starts everything as processes. Also returns the routers' addresses.
 fn start_processes(
     config: &LocalConfig,
     mut made: Made,
@@ -401,7 +399,7 @@ fn start_processes(
     let nodes = processes::start(programs, goes_on, &config.given_up)?;
     drop(waiting);
     let starting = layout::formed(config, &mut made, &entries, storage).and_then(|()| {
-        // A router that is started again must listen at the same address.
+        // A restarted router must keep its address.
         let addresses = routers::addresses(config)?;
         layout::write_clients(config, &made, &entries, &addresses)?;
         metadata::write(config, &made, &entries)?;
@@ -428,18 +426,18 @@ fn programs(config: &LocalConfig, nodes: u16) -> Vec<Program> {
     (1..=u32::from(nodes)).map(node).chain(others).collect()
 }
 
-/// Whether a majority of the catalogue's nodes is there although the nodes with these indexes are missing.
+/// Whether the catalogue has a majority without the nodes at these indexes.
 fn have_catalogue(entries: &[NodeEntry], missing: &[usize]) -> bool {
     let copies = layout::catalogue_copies(entries);
     missing.iter().filter(|&&index| index < copies).count() * 2 < copies
 }
 
-/// Says why a node is missing; the others run without it.
+/// Reports why a node is missing; the others run without it.
 fn say_missing(fault: &impl std::fmt::Display) {
     tell(format_args!("{fault}; the other nodes run without it"));
 }
 
-/// Prints something for a person on standard error, if anybody reads it.
+/// Prints a message to standard error, ignoring write errors.
 fn tell(text: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }

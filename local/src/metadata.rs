@@ -1,5 +1,4 @@
-//! The metadata servers of a cluster that do nothing else: what they are called, where they listen, and how they start in
-//! this process.
+//! Dedicated metadata servers: names, addresses and in-process startup.
 
 use crate::layout::{self, HOST, Made};
 use crate::waiting::Waiting;
@@ -11,10 +10,10 @@ use evenkeel_node::metadata::{KEYS, MetadataConfig, MetadataHandle, start as sta
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
-/// What the certificate of all of them is called.
+/// Name of their shared certificate.
 const ROLE: &str = "metadata";
 
-/// What a server is called, and its files after it. The first one has number 1.
+/// A server's name and file stem. Numbers start at 1.
 pub fn name(number: u16) -> String {
     format!("{ROLE}-{number}")
 }
@@ -24,20 +23,20 @@ pub fn file(data: &Path, number: u16) -> PathBuf {
     data.join(format!("{}.toml", name(number)))
 }
 
-/// Where so many of them listen: on the ports behind those of the nodes. Yields fewer if the ports end before.
+/// Their addresses, on the ports after the nodes'. Returns fewer if the ports run out.
 pub fn addresses(servers: u16, nodes: &[NodeEntry]) -> Vec<SocketAddr> {
     let behind = nodes.iter().map(|node| node.port.saturating_add(node.shards)).max().unwrap_or(u16::MAX);
     (behind..behind.saturating_add(servers)).map(|port| SocketAddr::new(HOST, port)).collect()
 }
 
-/// Whether all of them can listen there.
+/// Whether all their ports are free.
 pub fn have_ports(servers: u16, nodes: &[NodeEntry]) -> bool {
     let addresses = addresses(servers, nodes);
     addresses.len() == usize::from(servers)
         && addresses.iter().all(|address| UdpSocket::bind(address).is_ok())
 }
 
-/// Writes the configuration of each; yields the files.
+/// Writes their configurations and returns the files.
 ///
 /// # Errors
 /// A file cannot be written.
@@ -57,7 +56,7 @@ pub fn write(config: &LocalConfig, made: &Made, nodes: &[NodeEntry]) -> Result<V
     (1..).zip(addresses(config.metadata_servers, nodes)).map(write_one).collect()
 }
 
-/// Starts a server for each of these files. Returns when they know the whole cluster.
+/// Starts one server per file. Returns once they have loaded the full map.
 ///
 /// # Errors
 /// The first one that does not start; the others are stopped again.

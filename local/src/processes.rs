@@ -1,9 +1,8 @@
-//! Nodes, metadata servers and routers as processes of their own, watched by this one.
+//! Supervises nodes, metadata servers and routers as child processes.
 //!
-//! Each has a file with its process id in the cluster's directory. One that ends by itself is started again after a
-//! pause, as a service manager would, unless it is to stay away, or is a node that the cluster has removed for good. All
-//! of them stop in order when their standard input ends. That happens when they are told to stop, and when this process
-//! ends, however it ends.
+//! Each has a pid file in the cluster directory. A process that exits is restarted after a delay, unless restarts are
+//! disabled for it or it is a node that was removed from the cluster. Each shuts down gracefully when its standard
+//! input closes: on a stop request, or when this process exits for any reason.
 
 use crate::{LocalError, layout, say_missing, tell};
 use evenkeel_node::REMOVED_STATUS;
@@ -19,9 +18,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Pause before a process that ended by itself is started again.
+/// Delay before an exited process is restarted.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
-/// How long the processes of an earlier run may take to end.
+/// Timeout for the processes of an earlier run to exit.
 const FORMER_PATIENCE: Duration = Duration::from_secs(15);
 /// How long a process may take to stop before a message says which one is being waited for.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
@@ -30,7 +29,7 @@ const STOP_LOOK_PAUSE: Duration = Duration::from_millis(5);
 
 /// A process to be run.
 pub struct Program {
-    /// What it is called: `node-1`, `metadata-1`, `router`.
+    /// Its name: `node-1`, `metadata-1`, `router`.
     pub name: String,
     /// The subcommand.
     pub command: &'static str,
@@ -49,7 +48,7 @@ impl Program {
 
     fn spawn(&self) -> std::io::Result<Child> {
         let mut command = Command::new(std::env::current_exe()?);
-        // They are meant for a process that serves one file, and would give all nodes the same id.
+        // Overrides are meant for a single process, and would give all nodes the same id.
         for (variable, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_override)) {
             command.env_remove(variable);
         }
@@ -65,7 +64,7 @@ impl Program {
             .spawn()
     }
 
-    /// Waits until the process that an earlier run has left behind, if any, has ended.
+    /// Waits for any process left from an earlier run to exit.
     pub fn await_former(&self) -> Result<(), LocalError> {
         let began = Instant::now();
         while let Some(pid) = self.former() {
@@ -86,7 +85,7 @@ impl Program {
     }
 }
 
-/// A process that is watched.
+/// A supervised process.
 pub struct Watched {
     name: String,
     pid_file: PathBuf,
@@ -103,12 +102,12 @@ struct Input {
     stopping: bool,
 }
 
-/// Starts processes; returns when all of them are ready. If some end before that, `goes_on` says, by their indexes,
-/// whether the others run without them.
+/// Starts processes and waits until all are ready. If some exit first, `goes_on` gets their indexes and decides whether
+/// to continue without them.
 ///
 /// # Errors
-/// The first process that could not be started or ended before it was ready, or that the start was given up; all are
-/// stopped again.
+/// The first process that failed to start or exited before it was ready, or cancellation. All processes are then
+/// stopped.
 pub fn start(
     programs: Vec<Program>,
     goes_on: impl Fn(&[usize]) -> bool,
@@ -131,7 +130,7 @@ pub fn start(
         }
         say_missing(&error);
     }
-    // Missing processes need not be watched.
+    // Missing processes are not supervised.
     let mut index = 0..;
     watched.retain(|_| !missing.contains(&index.next().expect("it has no end")));
     Ok(watched)
@@ -153,14 +152,14 @@ fn await_ready(
     }
 }
 
-/// Lets the process with this file stay away once it has ended.
+/// Disables restarts of the process with this pid file.
 pub fn keep_away(watched: &[Watched], pid_file: &Path) {
     for process in watched.iter().filter(|process| process.pid_file == pid_file) {
         lock(&process.input).stopping = true;
     }
 }
 
-/// Stops processes in order, all at the same time.
+/// Stops processes gracefully and concurrently.
 pub fn stop(watched: Vec<Watched>) {
     for process in &watched {
         let mut input = lock(&process.input);
@@ -216,7 +215,7 @@ fn run_until_stopped(
         };
         if let Some(ready) = ready.take() {
             let name = program.name.clone();
-            // The start may have been given up because of another process.
+            // Startup may have been aborted because of another process.
             let _ = ready.send(Err(LocalError::Process { name, reason }));
             return;
         }
@@ -231,7 +230,7 @@ fn run_until_stopped(
     }
 }
 
-/// Runs the process to its end.
+/// Runs the process until it exits.
 fn run_once(
     program: &Program,
     input: &Mutex<Input>,
@@ -253,7 +252,7 @@ fn run_once(
         {
             let _ = ready.send(Ok(()));
         }
-        // Nobody needs the rest of its output; reading it ends when the process does.
+        // Discard the remaining output until the process exits.
         std::io::copy(&mut output.by_ref(), &mut std::io::sink())?;
     }
     child.wait()

@@ -1,4 +1,4 @@
-//! The routers of a cluster: what they are called, where they listen, and how they start in this process.
+//! The cluster's routers: names, addresses and in-process startup.
 
 use crate::{LocalConfig, LocalError};
 use evenkeel_router::RouterHandle;
@@ -7,7 +7,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
-/// How often another port is tried if one of those behind it is taken.
+/// Attempts to find consecutive free ports.
 const TRIES: usize = 64;
 
 /// Where a router listens.
@@ -19,13 +19,12 @@ pub struct Addresses {
     pub admin: SocketAddr,
 }
 
-/// What a router is called, and its files after it. The first one has number 1.
+/// A router's name and file stem. Numbers start at 1.
 pub fn name(number: u16) -> String {
     if number == 1 { "router".to_owned() } else { format!("router-{number}") }
 }
 
-/// Where the routers listen: the first one as configured, the others on the ports behind that. If a port is 0, free
-/// ones are chosen.
+/// The routers' addresses: the first as configured, the others on the following ports. Port 0 selects free ports.
 ///
 /// # Errors
 /// There are no such ports.
@@ -35,7 +34,7 @@ pub fn addresses(config: &LocalConfig) -> Result<Vec<Addresses>, LocalError> {
     Ok(http.into_iter().zip(admin).map(|(http, admin)| Addresses { http, admin }).collect())
 }
 
-/// So many addresses with ports behind each other.
+/// `count` addresses with consecutive ports.
 fn row(first: SocketAddr, count: u16) -> Result<Vec<SocketAddr>, LocalError> {
     let from = |port: u16| -> Option<Vec<SocketAddr>> {
         (0..count).map(|at| Some(SocketAddr::new(first.ip(), port.checked_add(at)?))).collect()

@@ -14,10 +14,10 @@ use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 use std::task::Poll;
 
-/// How often other ports are tried if another process was faster.
+/// Attempts with new ports when another process binds one first.
 const PORT_TRIES: usize = 5;
 
-/// What runs in this process.
+/// The in-process components.
 pub struct Threads {
     nodes: Vec<NodeHandle>,
     metadata: Vec<MetadataHandle>,
@@ -54,7 +54,7 @@ impl Threads {
         }
     }
 
-    /// Starts what needs the nodes.
+    /// Starts the components that depend on the nodes.
     fn start_others(
         &mut self,
         config: &LocalConfig,
@@ -64,7 +64,7 @@ impl Threads {
     ) -> Result<(), LocalError> {
         layout::formed(config, &mut made, entries, storage)?;
         let addresses = match config.routers {
-            // It finds free ports by itself, and nobody can take them first.
+            // A single router binds free ports itself, which avoids the race.
             1 => vec![Addresses { http: config.http, admin: config.admin }],
             _ => routers::addresses(config)?,
         };
@@ -87,7 +87,7 @@ impl Threads {
         self.routers.iter().map(listening).collect()
     }
 
-    /// Resolves when something has stopped by itself that is missed. [`Threads::stop`] then tells why.
+    /// Resolves when a required component stops unexpectedly. [`Threads::stop`] then returns the cause.
     pub async fn ended(&mut self) {
         let ending = self.metadata.iter_mut().map(|server| Box::pin(server.ended())).collect();
         tokio::select! {
@@ -96,7 +96,7 @@ impl Threads {
         }
     }
 
-    /// Stops everything in order.
+    /// Stops everything gracefully.
     ///
     /// # Errors
     /// The first node or metadata server that had failed.
@@ -107,7 +107,7 @@ impl Threads {
     }
 }
 
-/// Resolves when a node has stopped by itself. One that the cluster does not take in is not missed: the others run on.
+/// Resolves when a node stops unexpectedly. A node that the cluster rejects does not count.
 async fn any_ended(nodes: &mut Vec<NodeHandle>) {
     loop {
         let ending = nodes.iter_mut().map(|node| Box::pin(node.ended())).collect();
@@ -121,7 +121,7 @@ async fn any_ended(nodes: &mut Vec<NodeHandle>) {
     }
 }
 
-/// Resolves with the first of these that does, and with its place. If there are none, it never does.
+/// Returns the index and output of the first future to resolve. Never resolves if there are none.
 async fn first<F: Future>(mut waiting: Vec<Pin<Box<F>>>) -> (usize, F::Output) {
     poll_fn(|context| {
         for (at, one) in waiting.iter_mut().enumerate() {
@@ -143,8 +143,8 @@ fn stop_nodes(nodes: Vec<NodeHandle>) -> Result<(), NodeError> {
     })
 }
 
-/// Starts all nodes at the same time, so that they read their logs side by side. A cluster that was formed before also
-/// starts without some nodes, if it can do without them; it then says which are missing, and why.
+/// Starts all nodes concurrently, so that WAL replay runs in parallel. A bootstrapped cluster starts without nodes it
+/// can spare, and reports which are missing and why.
 fn start_nodes(
     data: &Path,
     entries: &[NodeEntry],

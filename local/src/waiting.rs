@@ -1,5 +1,4 @@
-//! Starts that take longer than usual: a message says what they are waiting for, and they wait as
-//! long as the nodes run.
+//! Slow startup: reports what it is waiting for, and keeps waiting as long as the nodes run.
 
 use crate::layout::CLIENT_FILE;
 use crate::{LocalConfig, LocalError, tell};
@@ -14,12 +13,12 @@ use std::time::{Duration, Instant};
 /// How long a start may take before the first message, and the pause between messages.
 const SILENCE: Duration = Duration::from_secs(3);
 const REMINDER: Duration = Duration::from_secs(10);
-/// How long the logs may take to go on in the latest version; nobody waits for that.
+/// Timeout for switching the WALs to the latest format. Startup does not block on it.
 const ADOPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a start checks whether it has been given up.
+/// Polling interval for cancellation.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Says on standard error what a start is waiting for, if that takes long. Ends when it is dropped.
+/// Reports on standard error what a slow startup is waiting for, until dropped.
 pub struct Waiting {
     _over: mpsc::Sender<()>,
 }
@@ -39,11 +38,10 @@ impl Waiting {
     }
 }
 
-/// Waits until the catalogue can be read, which every router does first. Also returns when a node
-/// ends.
+/// Waits until the catalogue is readable, which routers need first, or until a node stops.
 ///
 /// # Errors
-/// If the start is given up, or the client's file cannot be used.
+/// If startup is cancelled or the client configuration is unusable.
 pub fn await_catalogue(config: &LocalConfig, ended: impl Future<Output = ()>) -> Result<(), LocalError> {
     let _waiting = Waiting::until("the catalogue has elected a leader");
     let fault = |error: &dyn std::fmt::Display| LocalError::Router(error.to_string());
@@ -77,8 +75,8 @@ pub fn await_catalogue(config: &LocalConfig, ended: impl Future<Output = ()>) ->
     Ok(())
 }
 
-/// Has all logs go on in the latest version: the nodes of one machine run the same program. What fails is done at the
-/// next start.
+/// Switches all WALs to the latest format, since all local nodes run the same binary. A failure is retried at the next
+/// start.
 async fn adopt_formats(client: &Client) {
     let _ = tokio::time::timeout(ADOPT_TIMEOUT, client.adopt_formats()).await;
     client.close().await;

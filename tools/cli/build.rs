@@ -5,14 +5,14 @@
 use std::path::Path;
 use std::process::Command;
 
-/// Where this package is in its repository. Below another one, such as that of a home directory, its commits say nothing.
+/// This package's path in its repository. Guards against using the commit of an unrelated enclosing repository.
 const PREFIX: &str = "tools/cli/";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let mut version = env!("CARGO_PKG_VERSION").to_owned();
     if git(&["rev-parse", "--show-prefix"]).as_deref() == Some(PREFIX) {
-        // One of them changes with each commit and each switch to another one.
+        // One of these changes on every commit or checkout.
         for file in ["HEAD", "logs/HEAD"] {
             let path = git(&["rev-parse", "--git-path", file]);
             if let Some(path) = path.filter(|path| Path::new(path).exists()) {
@@ -25,7 +25,7 @@ fn main() {
     println!("cargo::rustc-env=EVENKEEL_VERSION={version}");
 }
 
-/// What git says, if it is there and knows.
+/// The output of git; `None` if it is missing or fails.
 fn git(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").args(arguments).output().ok()?;
     let said = String::from_utf8(output.stdout).ok().filter(|_| output.status.success())?;

@@ -1,43 +1,42 @@
-//! Whether a load is more than its target can do.
+//! Overload detection from the backlog of unfinished operations.
 //!
-//! Operations also pile up while a target stands still for a moment; it works them off later. So the least backlog of
-//! a window of time counts, not the greatest, as in CoDel (RFC 8289). If even the least one grows, the target is
-//! overloaded.
+//! A brief stall also builds a backlog, which the target drains later. So, as in CoDel (RFC 8289), the signal is the
+//! minimum backlog per time window: if that grows, the target is overloaded.
 
 use std::time::Duration;
 
-/// Long enough that a failover ends within it, and its backlog too.
+/// Long enough for a failover to complete and its backlog to drain.
 const WINDOW: Duration = Duration::from_secs(5);
-/// A last window that has at least this part of its length counts too.
+/// A final partial window counts if it has at least this fraction of the full length.
 const LAST_WINDOW_PART: f64 = 0.8;
-/// The target is overloaded if more operations are left over from a window than come due in this time. So one that
-/// takes a while for each is not.
+/// The target is overloaded if a window leaves more operations over than are scheduled in this time, so high latency
+/// alone is not overload.
 const LEFT_OVER: Duration = Duration::from_millis(100);
 
-/// Follows the number of operations that have not ended.
+/// Tracks the number of unfinished operations.
 #[derive(Debug)]
 pub struct Backlog {
-    /// How long a window is.
+    /// Window length.
     window: Duration,
-    /// When the present one began.
+    /// Start of the current window.
     from: Duration,
-    /// Operations that came due in it.
+    /// Operations scheduled in the current window.
     due: u64,
-    /// The least backlog in it, and in the window before.
+    /// Minimum backlog of the current and the previous window.
     least: usize,
     least_before: usize,
     overloaded_since: Option<Duration>,
 }
 
 impl Backlog {
-    /// The backlog of a load that begins at this moment, while so many operations have not ended, and lasts so long. A
-    /// short one has shorter windows, since it takes two of them to see a difference.
+    /// Starts tracking at `from` with `unended` operations in flight. Short loads get shorter windows, because
+    /// detection needs two.
     pub fn new(from: Duration, unended: usize, lasts: Duration) -> Backlog {
         let window = WINDOW.min(lasts / 2);
         Backlog { window, from, due: 0, least: unended, least_before: unended, overloaded_since: None }
     }
 
-    /// An operation is due while so many others have not ended.
+    /// Records a scheduled operation and the backlog at that time.
     pub fn note(&mut self, due: Duration, unended: usize) {
         if due >= self.from + self.window {
             self.judge(due);
@@ -46,24 +45,24 @@ impl Backlog {
         self.least = self.least.min(unended);
     }
 
-    /// There is no room for an operation that is due.
+    /// Records an operation dropped at the in-flight limit.
     pub fn overflow(&mut self, due: Duration) {
         self.overloaded_since.get_or_insert(due);
     }
 
-    /// No further operation will be due.
+    /// Records the end of the schedule.
     pub fn end(&mut self, at: Duration) {
         if at >= self.from + self.window.mul_f64(LAST_WINDOW_PART) {
             self.judge(at);
         }
     }
 
-    /// Since when the target has been overloaded, or was at some time.
+    /// When overload began, even if it has since ended.
     pub fn overloaded_since(&self) -> Option<Duration> {
         self.overloaded_since
     }
 
-    /// Ends a window, and begins the next one.
+    /// Evaluates the current window and starts the next.
     fn judge(&mut self, at: Duration) {
         let left_over = self.least.saturating_sub(self.least_before) as f64;
         let per_second = self.due as f64 / (at - self.from).as_secs_f64();
@@ -79,7 +78,7 @@ impl Backlog {
 mod tests {
     use super::*;
 
-    /// A load of 1,000 operations a second, on a target that does so many in each millisecond.
+    /// Offers 1,000 operations per second to a target that completes `done_per_ms`.
     fn overloaded_since(seconds: u64, done_per_ms: impl Fn(u64) -> f64) -> Option<u64> {
         let (mut backlog, mut unended) = (Backlog::new(Duration::ZERO, 0, Duration::MAX), 0.0f64);
         for ms in 0..seconds * 1_000 {
@@ -116,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_short_load_is_judged_by_its_second_half() {
-        // So many are left over from before, and so many end in each millisecond.
+        // The initial backlog, and completions per millisecond.
         let is_overloaded = |(before, done_per_ms): (usize, f64)| {
             let (from, mut unended) = (Duration::from_secs(7), before as f64);
             let mut backlog = Backlog::new(from, before, Duration::from_secs(1));
@@ -136,7 +135,7 @@ mod tests {
     #[test]
     fn a_target_that_takes_a_while_for_each_operation_is_not_overloaded() {
         let mut backlog = Backlog::new(Duration::ZERO, 0, Duration::from_secs(1));
-        // From the 90th millisecond on, one ends with each that begins.
+        // After 90 ms, completions match arrivals.
         (0..1_000).for_each(|ms| backlog.note(Duration::from_millis(ms), ms.min(90) as usize));
         backlog.end(Duration::from_secs(1));
         assert_eq!(backlog.overloaded_since(), None);

@@ -1,7 +1,6 @@
-//! Load in a closed loop: a fixed number of operations in flight, each followed by the next.
+//! Closed-loop load: a fixed number of opaque operations in flight, each followed by the next.
 //!
-//! All run on the calling thread, in tasks of one runtime. They wait for nothing but answers, unless a load wants
-//! pauses. This module does not know what an operation is.
+//! All run as tasks on the calling thread, with no think time unless the workload adds it.
 
 use crate::generator::Workload;
 use crate::machine;
@@ -14,27 +13,27 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 
-/// How one operation ended.
+/// The outcome of one operation.
 #[derive(Debug)]
 pub enum Outcome {
-    /// With the right answer.
+    /// The response was correct.
     Right,
-    /// With an answer that differs from what was put.
+    /// The response differs from what was written.
     Wrong(String),
-    /// Without an answer, or with a refusal.
+    /// No response, or an error response.
     Failed(String),
-    /// Without an answer, and going on is useless.
+    /// No response, and the slot cannot continue.
     Broken(String),
 }
 
-/// One of the operations in flight.
+/// A worker with one operation in flight.
 pub trait Slot {
-    /// Waits until the next operation may begin. Most loads leave no pause.
+    /// Think time before the next operation; none by default.
     fn rest(&mut self) -> impl Future<Output = ()> {
         std::future::ready(())
     }
 
-    /// Does one operation and says how it ended.
+    /// Executes one operation.
     fn operate(&mut self) -> impl Future<Output = Outcome>;
 
     /// Whether the slot stops after the operation that has just ended.
@@ -61,18 +60,18 @@ impl<W: Workload> Slot for Rc<W> {
 /// How long the load lasts.
 #[derive(Clone, Copy, Debug)]
 pub enum Lasting {
-    /// For this time; after it no operation begins.
+    /// No operation starts after this duration.
     Time(Duration),
-    /// For this many operations of each slot.
+    /// This many operations per slot.
     Operations(u32),
     /// Until every slot [is finished](Slot::is_finished).
     UntilFinished,
 }
 
-/// A runtime for load on the calling thread.
+/// Creates a runtime on the calling thread.
 ///
 /// # Errors
-/// What the system said.
+/// Any OS error.
 pub fn runtime() -> io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
 }
@@ -125,7 +124,7 @@ async fn run_slot<S: Slot>(mut slot: S, start: Instant, lasting: Lasting, tally:
 mod tests {
     use super::*;
 
-    /// Ends each operation in another way.
+    /// Returns predefined outcomes.
     struct Scripted(Vec<Outcome>);
 
     impl Slot for Scripted {

@@ -1,23 +1,23 @@
-//! Draws from the distributions that loads need.
+//! Sampling from the distributions that workloads use.
 
 use crate::random::Random;
 
-/// Ranks whose terms are added one by one for [`zeta`]. The rest is a formula, so that billions of items cost nothing.
+/// Terms that [`zeta`] sums directly. The rest is approximated, so billions of items cost no more.
 const ADDED_RANKS: u64 = 1_000;
 
-/// A number from 0 up to 1, and never 1 itself.
+/// A uniform sample from `0.0..1.0`.
 pub fn share(random: &mut Random) -> f64 {
     // A float holds 53 bits.
     (random.draw() >> 11) as f64 / (1u64 << 53) as f64
 }
 
-/// A number of an exponential distribution with mean 1.
+/// An exponential sample with mean 1.
 pub fn exponential(random: &mut Random) -> f64 {
-    // 0 has no logarithm, and a share is never 1.
+    // The sample is below 1, so the logarithm is defined.
     -(1.0 - share(random)).ln()
 }
 
-/// One of these, each as often as its weight says. The weights are not all 0.
+/// A weighted random choice. At least one weight must be nonzero.
 pub fn weighted<T: Copy>(random: &mut Random, choices: &[(T, u32)]) -> T {
     let all: u64 = choices.iter().map(|(_, weight)| u64::from(*weight)).sum();
     let mut left = random.below(all);
@@ -29,10 +29,10 @@ pub fn weighted<T: Copy>(random: &mut Random, choices: &[(T, u32)]) -> T {
     chosen.expect("the number is below the sum of all weights").0
 }
 
-/// Ranks of which the n-th, counted from 1, is drawn in proportion to `n^-exponent`.
+/// Zipfian distribution: rank n (1-based) has a probability proportional to `n^-exponent`.
 ///
-/// As YCSB draws them, by Gray and others: "Quickly generating billion-record synthetic databases" (1994). The first
-/// two ranks are exact; the sums of more of them are right to some 7 %.
+/// Uses YCSB's algorithm, from Gray et al., "Quickly generating billion-record synthetic databases" (1994). The first
+/// two ranks are exact; cumulative probabilities beyond them are within about 7 %.
 #[derive(Clone, Debug)]
 pub struct Zipfian {
     ranks: u64,
@@ -42,7 +42,7 @@ pub struct Zipfian {
 }
 
 impl Zipfian {
-    /// So many ranks, at least one. The exponent is between 0 and 1.
+    /// `ranks` must be at least 1, and `exponent` between 0 and 1.
     pub fn new(ranks: u64, exponent: f64) -> Zipfian {
         assert!(ranks > 0 && exponent > 0.0 && exponent < 1.0, "{ranks} ranks, exponent {exponent}");
         let all = zeta(ranks, exponent);
@@ -51,14 +51,14 @@ impl Zipfian {
         Zipfian { ranks, exponent, zeta: all, eta }
     }
 
-    /// Takes further ranks in once they are more than a hundredth. `ranks` is all of them.
+    /// Extends the distribution to a total of `ranks`, once that adds more than 1 %.
     pub fn grow(&mut self, ranks: u64) {
         if ranks > self.ranks + self.ranks / 100 {
             *self = Zipfian::new(ranks, self.exponent);
         }
     }
 
-    /// A rank, counted from 0.
+    /// Samples a 0-based rank.
     pub fn draw(&self, random: &mut Random) -> u64 {
         let share = share(random);
         let sum = share * self.zeta;
@@ -80,7 +80,7 @@ fn zeta(ranks: u64, exponent: f64) -> f64 {
     if ranks <= ADDED_RANKS {
         return added;
     }
-    // The formula of Euler and Maclaurin: the integral and two corrections.
+    // Euler-Maclaurin formula: the integral and two correction terms.
     let (from, to, rest) = (ADDED_RANKS as f64, ranks as f64, 1.0 - exponent);
     let integral = (to.powf(rest) - from.powf(rest)) / rest;
     let slope = |rank: f64| -exponent * rank.powf(-exponent - 1.0);

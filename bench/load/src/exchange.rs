@@ -1,8 +1,8 @@
-//! What the bench and the process that runs another system say to each other: lines of JSON.
+//! The JSON-lines protocol between the benchmark and the process that runs a peer system.
 //!
-//! The process is started with the system's name and a directory. When the system runs and holds all items, it
-//! says [`Ready`]. Each [`Load`] it reads is answered by a [`Measured`](crate::tally::Measured). It ends the system
-//! and itself when its standard input ends.
+//! The process takes the system's name and a directory. It sends [`Ready`] once the system is running and loaded, and
+//! responds to each [`Load`] with a [`Measured`](crate::tally::Measured). At EOF on stdin it stops the system and
+//! exits.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -46,16 +46,16 @@ impl FromStr for System {
 /// The system runs and holds all items.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Ready {
-    /// Its version, and how it was set up.
+    /// Version and configuration.
     pub about: String,
 }
 
-/// Puts to be measured.
+/// A request to measure puts.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Load {
-    /// How many at a time.
+    /// Concurrency.
     pub in_flight: u32,
-    /// For how long.
+    /// Duration.
     pub seconds: f64,
 }
 

@@ -1,6 +1,6 @@
-//! The operations that one thread has in flight, each in a task, and what becomes of them.
+//! One thread's in-flight operations, one task each, and their results.
 //!
-//! No operation has a timer of its own. Whoever holds them [gives up](Flights::give_up) those that take too long.
+//! There are no per-operation timers: the owner [gives up](Flights::give_up) on operations that time out.
 
 use crate::heard::Heard;
 use crate::interval::Interval;
@@ -13,35 +13,35 @@ use std::time::{Duration, Instant};
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::sleep;
 
-/// A closed loop waits so long after a failure. Otherwise a target that is gone would keep a processor busy.
+/// Backoff after a failure in a closed loop, to avoid spinning on an unreachable target.
 const PAUSE: Duration = Duration::from_millis(10);
-/// The longest pause before an operation is tried again. Shorter ones come first, so that a busy system gets less to do.
+/// Maximum retry backoff. The backoff grows to relieve a busy target.
 const FURTHER_PAUSE_MAX: Duration = Duration::from_millis(160);
 const NO_PANIC: &str = "an operation says what went wrong and does not panic";
 
-/// All times count from the beginning of the load.
+/// All times are relative to the start of the load.
 pub struct Flights<S> {
     session: S,
     began: Instant,
     operations: RefCell<Operations>,
-    /// How long an operation that fails is tried again, unless it is refused for good.
+    /// How long retryable failures are retried.
     persistence: Duration,
-    /// By their numbers, and so by when they began.
+    /// Keyed by sequence number, and so ordered by start time.
     in_flight: RefCell<BTreeMap<u64, Flight>>,
     /// The number of the next operation.
     next: Cell<u64>,
     heard: Heard,
-    /// What has ended since it was taken the last time.
+    /// Results since the last `take`.
     interval: RefCell<Interval>,
-    /// Closed loops that go on, and whether they are to.
+    /// The number of running closed loops, and whether they should continue.
     loops: Cell<u32>,
     is_closed: Cell<bool>,
 }
 
-/// An operation that has not ended.
+/// An in-flight operation.
 struct Flight {
     kind: Kind,
-    /// When it was due, and when it began.
+    /// Scheduled and actual start time.
     due: Duration,
     began: Duration,
     /// Whether it belongs to a closed loop.
@@ -50,7 +50,7 @@ struct Flight {
 }
 
 impl<S: Session> Flights<S> {
-    /// Nothing is in flight yet.
+    /// Creates an empty set.
     pub fn new(session: S, operations: Operations, began: Instant, persistence: Duration) -> Rc<Flights<S>> {
         Rc::new(Flights {
             session,
@@ -71,19 +71,19 @@ impl<S: Session> Flights<S> {
         &self.session
     }
 
-    /// How many have not ended.
+    /// The number of operations in flight.
     pub fn count(&self) -> usize {
         self.in_flight.borrow().len()
     }
 
-    /// Whether the target was gone at a moment when operations had piled up; nothing as long as that is not clear.
+    /// Whether the backlog at `at` was due to an unresponsive target; `None` if not yet known.
     pub fn was_gone(&self, at: Duration) -> Option<bool> {
-        // If nothing is in flight, no answer is to come.
+        // With nothing in flight, no further response can arrive.
         let now = if self.count() == 0 { Duration::MAX } else { self.began.elapsed() };
         self.heard.was_gone(at, now)
     }
 
-    /// Begins the next operation, if there is one left. In an open loop it was due at some moment.
+    /// Starts the next operation, if any. `due` is its scheduled time in an open loop.
     pub fn begin(self: &Rc<Self>, due: Option<Duration>) -> bool {
         let Some(operation) = self.operations.borrow_mut().next() else { return false };
         let (number, kind, began) = (self.next.get(), operation.kind(), self.began.elapsed());
@@ -95,7 +95,7 @@ impl<S: Session> Flights<S> {
         true
     }
 
-    /// Keeps so many operations in flight from now on: each that ends is followed by the next one.
+    /// Starts closed loops that keep `count` operations in flight.
     pub fn begin_loops(self: &Rc<Self>, count: u32) {
         self.is_closed.set(true);
         while self.loops.get() < count && self.begin(None) {
@@ -103,27 +103,27 @@ impl<S: Session> Flights<S> {
         }
     }
 
-    /// From now on nothing follows what ends.
+    /// Stops the loops after their current operations.
     pub fn end_loops(&self) {
         self.is_closed.set(false);
     }
 
-    /// Whether all loops have ended by themselves, because no operation was left.
+    /// Whether all loops have exhausted the workload.
     pub fn have_run_out(&self) -> bool {
         self.is_closed.get() && self.loops.get() == 0
     }
 
-    /// Notes an operation that is due and does not begin.
+    /// Records a scheduled operation as dropped.
     pub fn leave_out(&self) {
         self.interval.borrow_mut().left_out += 1;
     }
 
-    /// Takes what has ended, and begins another interval.
+    /// Returns the current interval and replaces it with `next`.
     pub fn take(&self, next: Interval) -> Interval {
         self.interval.replace(next)
     }
 
-    /// Gives up all operations that began at this moment or before.
+    /// Cancels all operations started at or before `until`.
     pub fn give_up(self: &Rc<Self>, until: Duration, why: &Fault) {
         while let Some(flight) = self.take_first(until) {
             assert!(!flight.task.is_finished(), "{NO_PANIC}");
@@ -147,7 +147,7 @@ impl<S: Session> Flights<S> {
         let began = self.began.elapsed();
         let due_at = due.unwrap_or(began);
         self.interval.borrow_mut().begin(began.saturating_sub(due_at));
-        // In a box: a task is copied several times as it is made, and a session's futures may have kilobytes.
+        // Boxed: spawning copies the task several times, and a session's futures can be kilobytes large.
         let result = Box::pin(self.persist(&operation, began)).await;
         let ended = self.began.elapsed();
         let has_failed = result.is_err();
@@ -165,7 +165,7 @@ impl<S: Session> Flights<S> {
         }
     }
 
-    /// Tries an operation again while it fails, if the load is to be persistent and the next try may succeed.
+    /// Executes an operation, retrying retryable failures if retries are enabled.
     async fn persist(&self, operation: &Operation, began: Duration) -> Result<(), Fault> {
         let has_time = || self.began.elapsed().saturating_sub(began) < self.persistence;
         let mut pause = PAUSE;
@@ -178,7 +178,7 @@ impl<S: Session> Flights<S> {
         }
     }
 
-    /// Lets a closed loop go on, or end.
+    /// Continues or ends a closed loop.
     fn follow(self: &Rc<Self>) {
         if !(self.is_closed.get() && self.begin(None)) {
             self.loops.set(self.loops.get() - 1);

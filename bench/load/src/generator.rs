@@ -1,15 +1,14 @@
-//! The load generator: operations begin when they are due, whether earlier ones have ended or not (an open loop).
+//! Open-loop load generator: operations start on schedule, whether or not earlier ones have completed.
 //!
-//! Clients of a real system do not wait for each other. When a target stands still for a second, each operation that is
-//! due in that second suffers. So all of them are sent, and a latency counts from the moment when its operation was
-//! due. A closed loop (`closed_loop`) sends nothing meanwhile, and sees one slow operation.
+//! Real clients do not wait for each other, so a one-second stall affects every operation scheduled in that second.
+//! Latency is therefore measured from the scheduled time. A closed loop (`closed_loop`) would record just one slow
+//! operation (coordinated omission).
 //!
-//! A load is made of moments ([`Starts`](crate::Starts) at a fixed rate, or any iterator of times that never
-//! fall) and of operations ([`Workload`]). What becomes of them is in a [`Recording`]. Its holder may look at it while
-//! the load goes on, and still has it if the load is given up.
+//! A load combines a schedule ([`Starts`](crate::Starts), or any iterator of non-decreasing times) with a [`Workload`].
+//! Results go to a [`Recording`], which the caller can read during the load and keeps if the load is cancelled.
 //!
-//! This is for benches that check answers and follow a cluster through its faults. Other loads are plans, which
-//! [`run()`](crate::run()) carries out.
+//! This serves benchmarks that verify responses while injecting faults. Other loads are plans, executed by
+//! [`run()`](crate::run()).
 
 mod recording;
 
@@ -23,21 +22,20 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Most operations in flight. What is due beyond them is left out, so that a target that no longer answers does not use
-/// up the memory.
+/// Operations beyond this limit are dropped, so that an unresponsive target cannot exhaust memory.
 const IN_FLIGHT_MAX: usize = 16_384;
 const NO_PANIC: &str = "an operation says what went wrong and does not panic";
 
 /// The operations of a load.
 pub trait Workload {
-    /// The names of their kinds. The figures of each kind are kept apart.
+    /// Names of the operation kinds. Statistics are kept per kind.
     const KINDS: &'static [&'static str];
 
-    /// Chooses an operation, does it, and says how it ended.
+    /// Chooses and executes one operation.
     fn operate(&self) -> impl Future<Output = Ended>;
 }
 
-/// How an operation ended.
+/// The result of an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Ended {
     /// Its kind, as an index of [`Workload::KINDS`].
@@ -49,17 +47,17 @@ pub struct Ended {
 /// Why an operation did not succeed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fault {
-    /// What faults are counted by.
+    /// The code that failures are grouped by.
     pub code: &'static str,
-    /// What happened, in words.
+    /// The error message.
     pub message: String,
 }
 
-/// Begins an operation at each of these moments, which count from the beginning of the recording. Returns when the last
-/// operation has ended. Must run in a [`LocalSet`](tokio::task::LocalSet).
+/// Starts an operation at each scheduled time, relative to the start of the recording, and waits for all to complete.
+/// Must run in a [`LocalSet`](tokio::task::LocalSet).
 ///
 /// # Errors
-/// If the system has no timer for it.
+/// If the OS timer fails.
 pub async fn run<W: Workload + 'static>(
     starts: impl Iterator<Item = Duration>,
     workload: Rc<W>,
@@ -108,7 +106,7 @@ mod tests {
     use tokio::sync::Barrier;
     use tokio::task::{LocalSet, yield_now};
 
-    /// Operations that end when all have begun.
+    /// Operations that complete once all have started.
     struct Together(Barrier);
 
     impl Workload for Together {
@@ -155,7 +153,7 @@ mod tests {
         wait(run(at_once(50), Rc::new(Together(Barrier::new(50))), Rc::clone(&recording)));
         let figures = recording.borrow().figures(0, Duration::ZERO..Duration::from_secs(1));
         assert_eq!((figures.successes, figures.failures), (50, 0));
-        // They were due a second ago, so the generator was late, and they took at least as long.
+        // They were scheduled a second ago, and the generator's lag counts as latency.
         assert!(figures.p50_ms >= 1_000.0, "{figures:?}");
         assert!(recording.borrow().lateness().p50_ms >= 1_000.0);
     }

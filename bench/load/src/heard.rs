@@ -1,31 +1,31 @@
-//! Whether a target had stopped answering when operations piled up. Then they say nothing of how much it can do.
+//! Detects an unresponsive target, whose backlog says nothing about its capacity.
 
 use std::cell::Cell;
 use std::time::Duration;
 
-/// A target that owes answers and gives none for so long is taken for gone.
+/// A target is unresponsive after this long with requests outstanding and no response.
 const GONE_AFTER: Duration = Duration::from_secs(1);
 
-/// When a target has answered. All times count from the beginning of the load.
+/// A target's response history. Times are relative to the start of the load.
 #[derive(Debug, Default)]
 pub struct Heard {
-    /// The last time.
+    /// Time of the last response.
     last: Cell<Duration>,
-    /// Since when it has owed answers and given none.
+    /// Since when requests have been outstanding without any response.
     owes_since: Cell<Option<Duration>>,
-    /// From when until when it was gone the last time.
+    /// Start and end of the last unresponsive period.
     gone: Cell<(Duration, Duration)>,
 }
 
 impl Heard {
-    /// The target is asked.
+    /// Records a request.
     pub fn ask(&self, now: Duration) {
         if self.owes_since.get().is_none() {
             self.owes_since.set(Some(now));
         }
     }
 
-    /// The target has answered, and maybe it owes more.
+    /// Records a response, and whether requests remain outstanding.
     pub fn answer(&self, now: Duration, owes_more: bool) {
         self.last.set(now);
         if let Some(since) = self.owes_since.replace(owes_more.then_some(now))
@@ -35,7 +35,7 @@ impl Heard {
         }
     }
 
-    /// Whether the target was gone at a moment when operations had piled up; nothing as long as that is not clear.
+    /// Whether the backlog at `at` was due to an unresponsive target; `None` if not yet known.
     pub fn was_gone(&self, at: Duration, now: Duration) -> Option<bool> {
         if self.last.get() > at {
             let (from, until) = self.gone.get();
@@ -59,7 +59,7 @@ mod tests {
         let heard = Heard::default();
         heard.ask(ms(10));
         heard.answer(ms(12), false);
-        // Nobody asks for a while, which is no silence.
+        // An idle target is not unresponsive.
         heard.ask(ms(5_000));
         let piled_up = ms(5_050);
         assert_eq!(heard.was_gone(piled_up, ms(5_100)), None);

@@ -1,7 +1,6 @@
-//! What has ended in a stretch of time: latencies by kind of operation, and what went wrong.
+//! Results of a time interval: latencies by operation kind, and errors.
 //!
-//! Intervals add up: those of several threads to one of the load, and those that follow each other to one of the whole.
-//! So a load keeps no more than one of them for each thread, however long it lasts.
+//! Intervals can be merged across threads and over time, so a load of any length keeps at most one per thread.
 
 use crate::operation::{Fault, FaultKind, Kind};
 use hdrhistogram::Histogram;
@@ -9,50 +8,50 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Longest latency that is recorded exactly; longer ones count as this.
+/// Longer latencies are clamped to this.
 const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
 /// Significant digits of latencies.
 const DIGITS: u8 = 3;
-/// Most codes of faults that are kept apart. A system that makes up a code for each answer must not fill the memory.
+/// Maximum distinct error codes. Bounds memory if a target returns a new code with every response.
 const CODES_MAX: usize = 64;
 const OTHER_CODES: &str = "others";
 
-/// What has ended in a stretch of time.
+/// Results of the operations that completed in a time interval.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Interval {
-    /// The stretch of the plan that it belongs to, by its place.
+    /// Index of the plan's stage.
     pub stretch: usize,
-    /// When it began, from the beginning of the load.
+    /// Start time, relative to the start of the load.
     pub from: Duration,
-    /// When it ended.
+    /// End time.
     pub until: Duration,
-    /// Operations that have begun. Those of earlier intervals may end in this one.
+    /// Operations started. Completions may include operations of earlier intervals.
     pub begun: u64,
-    /// Operations that were due and not begun, because too many others were in flight.
+    /// Operations dropped at the in-flight limit.
     pub left_out: u64,
-    /// Whether operations came faster than the system ends them.
+    /// Whether arrivals outpaced completions.
     pub is_overloaded: bool,
-    /// Whether operations piled up because the system answered nothing at all for a time.
+    /// Whether a backlog built up because the target was unresponsive.
     #[serde(default)]
     pub was_gone: bool,
-    /// How much later than they were due operations began, in nanoseconds: the error of the load itself.
+    /// Scheduling lag in nanoseconds: the generator's own error.
     #[serde(with = "as_bytes")]
     pub lateness_ns: Histogram<u64>,
-    /// Processor time of the threads that ask.
+    /// CPU time of the load threads.
     pub processor_time: Duration,
-    /// What has ended, by kind.
+    /// Completed operations by kind.
     pub latencies: BTreeMap<Kind, Latencies>,
-    /// What went wrong, by code.
+    /// Failures by error code.
     pub faults: BTreeMap<String, Faults>,
 }
 
-/// Operations of one kind that have ended.
+/// Completed operations of one kind.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Latencies {
-    /// How long after it was due each success ended, in nanoseconds. In a closed loop this is the service time.
+    /// Latency of successes from their scheduled start, in nanoseconds. Equals the service time in a closed loop.
     #[serde(with = "as_bytes")]
     pub intended_ns: Histogram<u64>,
-    /// How long after its beginning each success ended.
+    /// Latency of successes from their actual start.
     #[serde(with = "as_bytes")]
     pub service_ns: Histogram<u64>,
     /// Operations that were throttled.
@@ -61,19 +60,19 @@ pub struct Latencies {
     pub failed: u64,
 }
 
-/// Operations that went wrong in the same way.
+/// Failures with the same code.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Faults {
     /// What kind of failure it is.
     pub kind: FaultKind,
-    /// How many.
+    /// Number of failures.
     pub count: u64,
-    /// What the first of them said.
+    /// The first error message.
     pub first: String,
 }
 
 impl Interval {
-    /// Nothing has ended yet.
+    /// Creates an empty interval.
     pub fn new(stretch: usize, from: Duration) -> Interval {
         Interval {
             stretch,
@@ -90,13 +89,13 @@ impl Interval {
         }
     }
 
-    /// An operation has begun, this much later than it was due.
+    /// Records a start and its scheduling lag.
     pub fn begin(&mut self, lateness: Duration) {
         self.begun += 1;
         record(&mut self.lateness_ns, lateness);
     }
 
-    /// An operation has ended, so long after it was due and so long after it began.
+    /// Records a completion, with its latency from the scheduled and the actual start.
     pub fn end(&mut self, kind: Kind, intended: Duration, service: Duration, result: Result<(), Fault>) {
         let latencies = self.latencies.entry(kind).or_default();
         match result {
@@ -114,7 +113,7 @@ impl Interval {
         }
     }
 
-    /// Adds what another thread has seen, or what came later.
+    /// Merges another thread's interval, or a later one.
     pub fn add(&mut self, other: &Interval) {
         self.from = self.from.min(other.from);
         self.until = self.until.max(other.until);
@@ -132,7 +131,7 @@ impl Interval {
         }
     }
 
-    /// Operations that have ended, however they did.
+    /// Completed operations, including failures.
     pub fn ended(&self) -> u64 {
         self.latencies.values().map(Latencies::ended).sum()
     }
@@ -148,12 +147,12 @@ impl Interval {
 }
 
 impl Latencies {
-    /// Operations that have ended, however they did.
+    /// Completed operations, including failures.
     pub fn ended(&self) -> u64 {
         self.service_ns.len() + self.throttled + self.failed
     }
 
-    /// Adds others.
+    /// Merges `other` into this.
     pub fn add(&mut self, other: &Latencies) {
         self.intended_ns += &other.intended_ns;
         self.service_ns += &other.service_ns;
@@ -179,7 +178,7 @@ pub fn record(histogram: &mut Histogram<u64>, time: Duration) {
     histogram.record(ns).expect("the histogram grows with its values");
 }
 
-/// Histograms in JSON: the numbers of the bytes that HdrHistogram's own format (V2) has.
+/// Serializes a histogram as a byte array in HdrHistogram's V2 format.
 mod as_bytes {
     use hdrhistogram::Histogram;
     use hdrhistogram::serialization::{Deserializer as Reader, Serializer as _, V2Serializer};
@@ -199,7 +198,7 @@ mod as_bytes {
         let read = Reader::new().deserialize(&mut bytes.as_slice());
         let mut histogram: Histogram<u64> =
             read.map_err(|error| D::Error::custom(format_args!("invalid histogram: {error:?}")))?;
-        // What is added later may be longer.
+        // Values merged in later may be larger.
         histogram.auto(true);
         Ok(histogram)
     }

@@ -1,30 +1,30 @@
-//! The items of a load, the same on every target, and bytes that are made of them beforehand.
+//! The item layout shared by all targets, and request templates.
 //!
-//! | attribute | is |
+//! | attribute | content |
 //! |---|---|
-//! | `pk` | the number of its partition key |
-//! | `sk` | its place under that key |
-//! | `version` | tells this content from others of the item |
-//! | `data` | letters, as many as the item's size leaves |
+//! | `pk` | partition key number |
+//! | `sk` | index within that partition key |
+//! | `version` | distinguishes writes of the item |
+//! | `data` | padding up to the item size |
 //!
-//! All of them are strings, and the first three have ten digits. So a request is made once for each size of items.
-//! Later only the digits are written, into copies of it.
+//! All are strings, and the first three have ten digits. A request is therefore encoded once per item size, then copied
+//! and patched with digits.
 
 use crate::{Dataset, Fault, FaultKind};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Name of the attribute that is the partition key.
+/// The partition key attribute.
 pub const PARTITION: &str = "pk";
-/// Name of the attribute that is the sort key.
+/// The sort key attribute.
 pub const SORT: &str = "sk";
 /// Name of the attribute that updates change.
 pub const VERSION: &str = "version";
-/// Name of the attribute that gives an item its size.
+/// The padding attribute.
 pub const DATA: &str = "data";
 
-/// Where digits belong in a template. These texts occur in no name of a table.
+/// Placeholder for digits in a template. Placeholders cannot occur in a table name.
 pub const PARTITION_MARK: &str = "#partition";
 /// See [`PARTITION_MARK`].
 pub const SORT_MARK: &str = "######sort";
@@ -34,24 +34,24 @@ pub const VERSION_MARK: &str = "###version";
 const DIGITS: usize = 10;
 const _: () =
     assert!(PARTITION_MARK.len() == DIGITS && SORT_MARK.len() == DIGITS && VERSION_MARK.len() == DIGITS);
-/// Size of an item without letters, by DynamoDB's rules.
+/// Size of an item without padding, by DynamoDB's rules.
 pub const ITEM_BYTES_MIN: usize = PARTITION.len() + SORT.len() + VERSION.len() + DATA.len() + 3 * DIGITS;
-/// Bytes of templates that a thread keeps for one kind of request: enough for each size up to 5 KB. Others are made anew
-/// each time, so that sizes without end do not fill the memory.
+/// Template cache limit per thread and request kind: enough for every size up to 5 KB. Further templates are rebuilt on
+/// each use, to bound memory.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 const LETTERS: &str = "abcdefghijklmnopqrstuvwxyz";
 
-/// The code of answers that lack an item.
+/// Error code for a missing item.
 pub const MISSING: &str = "no item";
 
-/// A number as attributes have it. Each key that is asked for has two of them, so they are made without `format!`.
+/// Formats a number as ten digits. Avoids `format!`, because it runs twice per key.
 pub fn digits(number: u64) -> String {
     let mut digits = [0; DIGITS];
     write_digits(&mut digits, number);
     digits.map(char::from).into_iter().collect()
 }
 
-/// The letters of an item of this size by DynamoDB's rules; the smallest ones have none.
+/// Padding for an item of this size by DynamoDB's rules; empty for the smallest.
 pub fn letters(item_bytes: u32) -> String {
     let count = (item_bytes as usize).saturating_sub(ITEM_BYTES_MIN);
     let mut letters = LETTERS.repeat(count.div_ceil(LETTERS.len()));
@@ -59,8 +59,7 @@ pub fn letters(item_bytes: u32) -> String {
     letters
 }
 
-/// What it means that an item is not there. Those that were there before the load must be; those that the load makes
-/// itself may still be on their way.
+/// Classifies a missing item: an error if it was preloaded; otherwise its insert may still be in flight.
 pub fn missing(dataset: &Dataset, item: u64) -> Result<(), Fault> {
     if item >= dataset.items {
         return Ok(());
@@ -69,7 +68,7 @@ pub fn missing(dataset: &Dataset, item: u64) -> Result<(), Fault> {
     Err(Fault { kind: FaultKind::Refused, code: MISSING.to_owned(), message })
 }
 
-/// Bytes with marks, each of them at most once.
+/// Bytes that contain each placeholder at most once.
 #[derive(Debug)]
 pub struct Template {
     bytes: Vec<u8>,
@@ -77,16 +76,16 @@ pub struct Template {
 }
 
 impl Template {
-    /// Finds the marks.
+    /// Locates the placeholders.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Template {
         let bytes = bytes.into();
-        // From the end: most templates have their letters first.
+        // Search backwards: most templates start with the padding.
         let find = |mark: &str| bytes.windows(DIGITS).rposition(|window| window == mark.as_bytes());
         let places = [PARTITION_MARK, SORT_MARK, VERSION_MARK].map(find);
         Template { bytes, places }
     }
 
-    /// A copy for one item: its partition key and its place under that, and its version.
+    /// Returns a copy with the partition key, sort key and version filled in.
     pub fn filled(&self, (partition, place): (u64, u64), version: u32) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
         for (at, number) in self.places.into_iter().zip([partition, place, u64::from(version)]) {
@@ -105,16 +104,16 @@ fn write_digits(place: &mut [u8], mut number: u64) {
     }
 }
 
-/// Templates of one kind of request, for each size of items.
+/// Templates of one request kind, by item size.
 pub struct Templates {
     make: Box<dyn Fn(u32) -> Vec<u8>>,
     made: RefCell<BTreeMap<u32, Rc<Template>>>,
-    /// How many more bytes may be kept.
+    /// Remaining cache capacity in bytes.
     room: Cell<usize>,
 }
 
 impl Templates {
-    /// `make` yields the bytes for items of a size.
+    /// `make` builds the template for an item size.
     pub fn new(make: impl Fn(u32) -> Vec<u8> + 'static) -> Templates {
         Templates { make: Box::new(make), made: RefCell::default(), room: Cell::new(KEPT_BYTES_MAX) }
     }

@@ -1,11 +1,11 @@
-//! Load on a system that keeps items, and what it measures.
+//! Load generation and measurement for key-value stores.
 //!
-//! - [`operation`]: what is asked, and the two traits by which a system is asked.
-//! - [`plan`]: how much, for how long, and of what. Commands name workloads, keys and sizes as `names` reads them.
-//! - [`workload`]: the operations that are drawn for a plan.
-//! - [`Starts`], [`Pacer`], [`Backlog`]: when operations begin, and whether they come too fast.
-//! - [`run()`]: carries out a plan. [`serve()`] does so for another program.
-//! - [`interval`]: what has ended in a stretch of time.
+//! - [`operation`]: operations, and the two traits that a target implements.
+//! - [`plan`]: rate, duration and workload. `names` parses the command-line syntax of workloads, keys and sizes.
+//! - [`workload`]: generates a plan's operations.
+//! - [`Starts`], [`Pacer`], [`Backlog`]: scheduling and overload detection.
+//! - [`run()`]: executes a plan. [`serve()`] does so for another process.
+//! - [`interval`]: the results of a time interval.
 //! - [`closed_loop`], [`generator`]: drive the custom operations of experiments, which have no plan.
 //! - [`items`], [`plain`], [`steps`], [`exchange`]: the data and requests that all compared systems share.
 //!

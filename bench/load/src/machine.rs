@@ -1,16 +1,16 @@
-//! How busy the machine was with other work while something was measured.
+//! Background CPU load during a measurement.
 //!
-//! Read from the kernel's counters of processor time, of the machine and of this process, which have
-//! the same unit of about 10 ms. Time that other virtual machines took (steal) counts as other work.
+//! Compares the kernel's machine-wide and per-process CPU counters, both in ticks of about 10 ms. Steal time counts as
+//! background load.
 
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::time::Duration;
 
-/// Ticks in which the kernel reports processor time to programs, on every architecture.
+/// The tick rate of CPU times reported to user space, on every architecture.
 pub const TICKS_PER_SECOND: f64 = 100.0;
 
-/// The counters at one moment.
+/// A sample of the CPU counters.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     machine_busy: u64,
@@ -18,16 +18,16 @@ pub struct Moment {
     own: u64,
 }
 
-/// Processor time between two moments, of all processors together.
+/// CPU time between two samples, summed over all CPUs.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spent {
-    /// What was used, by this process and by everything else.
+    /// Time used by all processes.
     pub taken: Duration,
-    /// What there was.
+    /// Time available.
     pub all: Duration,
 }
 
-/// Shares of the machine's processor time between two moments, in percent.
+/// CPU utilization between two samples, in percent of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Busy {
     /// What this process used.
@@ -36,7 +36,7 @@ pub struct Busy {
     pub others_percent: f64,
 }
 
-/// The counters now; nothing if the kernel does not show them.
+/// Samples the counters; `None` if they are unavailable.
 pub fn now() -> Option<Moment> {
     let (machine_busy, machine_all) = machine(&fs::read_to_string("/proc/stat").ok()?)?;
     let own = process_ticks(&fs::read_to_string("/proc/self/stat").ok()?)?;
@@ -44,12 +44,12 @@ pub fn now() -> Option<Moment> {
 }
 
 impl Moment {
-    /// What happened since then; nothing if no time was counted.
+    /// Utilization since this sample; `None` if no tick has elapsed.
     pub fn until_now(self) -> Option<Busy> {
         now().and_then(|end| self.until(end))
     }
 
-    /// What was spent since an earlier moment.
+    /// CPU time since an earlier sample.
     pub fn since(self, earlier: Moment) -> Spent {
         let time =
             |now: u64, then: u64| Duration::from_secs_f64(now.saturating_sub(then) as f64 / TICKS_PER_SECOND);
@@ -68,10 +68,10 @@ impl Moment {
     }
 }
 
-/// Busy ticks and all ticks, from the line that sums up all processors.
+/// Busy and total ticks, from the aggregate `cpu` line.
 fn machine(stat: &str) -> Option<(u64, u64)> {
     let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
-    // user nice system idle iowait irq softirq steal; guest time behind them is part of user time.
+    // user nice system idle iowait irq softirq steal; the guest fields that follow are included in user.
     let ticks: Vec<u64> = line.split_whitespace().take(8).map(str::parse).collect::<Result<_, _>>().ok()?;
     let all: u64 = ticks.iter().sum();
     let idle = ticks.get(3)? + ticks.get(4)?;
@@ -80,7 +80,7 @@ fn machine(stat: &str) -> Option<(u64, u64)> {
 
 /// Ticks in user and kernel mode of a process with all its threads, from its `stat`.
 pub fn process_ticks(stat: &str) -> Option<u64> {
-    // The name in parentheses may hold anything; fields are counted behind it.
+    // The name in parentheses can contain anything, so count fields after it.
     let (_, fields) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = fields.split_whitespace().collect();
     let field = |at: usize| fields.get(at)?.parse::<u64>().ok();

@@ -1,4 +1,4 @@
-//! A system in memory, and a plan for it, for the tests of this crate. They choose how it answers.
+//! A scriptable in-memory target and a plan, for this crate's tests.
 
 use crate::operation::{Dataset, Fault, FaultKind, Operation, Session, Share, Sizes, Target};
 use crate::plan::{Arrivals, Pace, Plan, Stretch};
@@ -22,7 +22,7 @@ pub fn plan(pace: Pace, lasts: Duration) -> Plan {
     }
 }
 
-/// How an operation is answered.
+/// A scripted response.
 pub enum Answer {
     Soon,
     After(Duration),
@@ -31,7 +31,7 @@ pub enum Answer {
     FinalRefusal,
 }
 
-/// What the system has seen.
+/// What the target has received.
 #[derive(Default)]
 pub struct Seen {
     pub prepared: u32,
@@ -46,9 +46,9 @@ type Choose = dyn Fn(usize) -> Answer + Send + Sync;
 
 #[derive(Clone)]
 pub struct Memory {
-    /// How the n-th operation is answered.
+    /// Chooses the response to the n-th operation.
     answer: Arc<Choose>,
-    /// Threads that are let in.
+    /// Maximum number of connected threads.
     room: usize,
     seen: Arc<Mutex<Seen>>,
 }
@@ -58,7 +58,7 @@ impl Memory {
         Memory { answer: Arc::new(answer), room: usize::MAX, seen: Arc::default() }
     }
 
-    /// A system that lets only so many threads in.
+    /// A target that accepts at most `room` threads.
     pub fn with_room_for(room: usize) -> Memory {
         Memory { room, ..Memory::new(|_| Answer::Soon) }
     }

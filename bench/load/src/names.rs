@@ -1,24 +1,24 @@
-//! Workloads, keys and sizes as commands name them: `ycsb-a`, `get=90,put=10`; `zipfian:0.9`; `100..4096`.
+//! Command-line syntax of workloads, keys and sizes: `ycsb-a`, `get=90,put=10`; `zipfian:0.9`; `100..4096`.
 
 use crate::operation::{Kind, Sizes};
 use crate::plan::{Keys, Workload};
 use std::str::FromStr;
 
-/// What the generator of YCSB has.
+/// YCSB's default.
 const EXPONENT: f64 = 0.99;
 /// Largest item, by DynamoDB's rules.
 const ITEM_BYTES_MAX: u32 = 400 * 1024;
-/// Most items of a query or a scan, as in YCSB.
+/// Maximum items per query or scan, as in YCSB.
 const RANGE_ITEMS_MAX: u32 = 100;
-/// As many as DynamoDB lets one request write.
+/// DynamoDB's limit for a batch write.
 const BATCH_ITEMS: u32 = 25;
 
-/// A workload of YCSB (Cooper and others: "Benchmarking cloud serving systems with YCSB", 2010).
+/// A YCSB workload (Cooper et al., "Benchmarking cloud serving systems with YCSB", 2010).
 struct Ycsb {
     name: &'static str,
     kinds: &'static [(Kind, u32)],
     keys: Keys,
-    /// The part of puts that make new items, in percent.
+    /// Percentage of puts that insert new items.
     inserts_percent: u32,
 }
 
@@ -41,7 +41,7 @@ const YCSB: [Ycsb; 6] = [
 impl FromStr for Workload {
     type Err = String;
 
-    /// A workload of YCSB, or kinds of operations with their weights. These go to all items alike.
+    /// Parses a YCSB workload name, or weighted operation kinds, which use uniform keys.
     fn from_str(text: &str) -> Result<Workload, String> {
         let (kinds, keys, inserts_percent) = match YCSB.iter().find(|known| known.name == text) {
             Some(known) => (known.kinds.to_vec(), known.keys, known.inserts_percent),
@@ -77,7 +77,7 @@ fn weights(text: &str) -> Result<Vec<(Kind, u32)>, String> {
     if kinds.is_empty() { Err("all weights are 0".to_owned()) } else { Ok(kinds) }
 }
 
-/// How keys are written.
+/// The syntax of key distributions.
 const KEYS: &str = "uniform, zipfian, zipfian:0.9, latest, sequential, and hot:20:80 for 80 % of the operations on \
                     20 % of the items";
 

@@ -1,7 +1,7 @@
-//! What is asked of a system, and the traits by which it is asked.
+//! Operations, and the traits that a target implements.
 //!
-//! Items are known by their numbers. Each system makes keys and values of them in its own way, so that all of them are
-//! asked for the same.
+//! Items are identified by number. Each target maps numbers to its own keys and values, so all targets get the same
+//! workload.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -10,17 +10,17 @@ use std::str::FromStr;
 
 pub use evenkeel_availability::{Fault, FaultKind};
 
-/// A kind of operation. The figures of each kind are kept apart. New kinds are added at the end.
+/// An operation kind. Statistics are kept per kind. Add new kinds at the end.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// Reads an item as it is now.
+    /// A strongly consistent read.
     Get,
-    /// Reads an item as it was at some moment not long ago.
+    /// An eventually consistent read.
     GetAny,
-    /// Writes an item, whatever is there.
+    /// An unconditional write.
     Put,
-    /// Changes an attribute of an item, on the condition that the item is there.
+    /// Updates one attribute, on condition that the item exists.
     Update,
     /// Reads an item and then writes it.
     ReadModifyWrite,
@@ -32,7 +32,7 @@ pub enum Kind {
     BatchGet,
     /// Writes many items in one request.
     BatchPut,
-    /// Writes some items together: all of them, or none.
+    /// Writes several items atomically.
     Transaction,
 }
 
@@ -51,7 +51,7 @@ impl Kind {
         Kind::Transaction,
     ];
 
-    /// As it is called in commands, files and reports.
+    /// The name used in commands, files and reports.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Get => "get",
@@ -93,14 +93,14 @@ pub enum Operation {
     Get {
         /// The item.
         item: u64,
-        /// Whether the answer must be current.
+        /// Whether the read is strongly consistent.
         is_consistent: bool,
     },
     /// [`Kind::Put`].
     Put {
         /// The item.
         item: u64,
-        /// Tells this content from others of the item.
+        /// Distinguishes this write from others of the item.
         version: u32,
         /// Its size by DynamoDB's rules.
         bytes: u32,
@@ -109,14 +109,14 @@ pub enum Operation {
     Update {
         /// The item.
         item: u64,
-        /// What its version becomes.
+        /// The new version.
         version: u32,
     },
     /// [`Kind::ReadModifyWrite`].
     ReadModifyWrite {
         /// The item.
         item: u64,
-        /// What its version becomes.
+        /// The new version.
         version: u32,
         /// Its new size.
         bytes: u32,
@@ -125,24 +125,24 @@ pub enum Operation {
     Query {
         /// The first item. The others follow it under the same partition key.
         item: u64,
-        /// Most items wanted.
+        /// Maximum items to return.
         items_max: u32,
     },
     /// [`Kind::Scan`]: one page.
     Scan {
-        /// The page begins behind the place where this item is stored.
+        /// The exclusive start of the page, in storage order.
         item: u64,
-        /// Most items wanted.
+        /// Maximum items to return.
         items_max: u32,
     },
     /// [`Kind::BatchGet`].
     BatchGet {
-        /// The items, each once.
+        /// Distinct items.
         items: Vec<u64>,
     },
     /// [`Kind::BatchPut`].
     BatchPut {
-        /// The items, each once.
+        /// Distinct items.
         items: Vec<u64>,
         /// The version of each.
         version: u32,
@@ -151,7 +151,7 @@ pub enum Operation {
     },
     /// [`Kind::Transaction`].
     Transaction {
-        /// The items, each once.
+        /// Distinct items.
         items: Vec<u64>,
         /// The version of each.
         version: u32,
@@ -181,18 +181,18 @@ impl Operation {
 /// The items that a load reads and writes.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Dataset {
-    /// The table, or the beginning of all keys where there are no tables.
+    /// The table name, or the key prefix on targets without tables.
     pub table: String,
-    /// How many items there are before the load begins. Their numbers begin at 0.
+    /// Number of preloaded items, numbered from 0.
     pub items: u64,
     /// How many consecutive items have the same partition key.
     pub group: u32,
-    /// How large items are.
+    /// Item size distribution.
     pub bytes: Sizes,
 }
 
 impl Dataset {
-    /// The number of an item's partition key, and its place under that key.
+    /// An item's partition key number, and its index within that key.
     pub fn place(&self, item: u64) -> (u64, u64) {
         let group = u64::from(self.group.max(1));
         (item / group, item % group)
@@ -203,43 +203,43 @@ impl Dataset {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Sizes {
-    /// All have this one.
+    /// A single size.
     Fixed(u32),
-    /// Any from the first to the second, equally often.
+    /// Uniformly distributed between two bounds.
     Between(u32, u32),
-    /// Each of these sizes, as often as its weight says.
+    /// Sizes with their weights.
     Weighted(Vec<(u32, u32)>),
 }
 
-/// Which of the threads of a load asks.
+/// One thread's share of a load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Share {
-    /// Its number, from 0.
+    /// The 0-based thread index.
     pub thread: u32,
-    /// How many there are.
+    /// Total number of threads.
     pub threads: u32,
-    /// Most operations that it has in flight.
+    /// This thread's in-flight limit.
     pub in_flight_max: u32,
 }
 
-/// A system that is measured.
+/// A system under test.
 pub trait Target: Clone + Send + 'static {
     /// A thread's connections.
     type Session: Session;
 
-    /// Makes room for the items: a table, where there are tables. Room that is there already is left as it is.
+    /// Creates the table, if the target has tables and it does not exist.
     fn prepare(&self, dataset: &Dataset) -> impl Future<Output = Result<(), Fault>>;
 
     /// Connects. Each thread of a load does so on its own runtime.
     fn connect(&self, dataset: &Dataset, share: Share) -> impl Future<Output = Result<Self::Session, Fault>>;
 }
 
-/// The connections of one thread. Operations on it run side by side, in tasks of that thread.
+/// One thread's connections. Operations run concurrently as tasks of that thread.
 pub trait Session: 'static {
-    /// Carries out an operation; dropping the future gives the answer up.
+    /// Executes an operation. Dropping the future discards the response.
     fn carry_out(&self, operation: &Operation) -> impl Future<Output = Result<(), Fault>>;
 
-    /// Ends the connections in order.
+    /// Closes the connections gracefully.
     fn close(&self) -> impl Future<Output = ()>;
 }
 

@@ -1,10 +1,10 @@
-//! Waits for the moments at which operations are due.
+//! Precise waits for scheduled start times.
 //!
-//! tokio's timers know whole milliseconds only. A timer of the kernel wakes the thread within tens of microseconds, and
-//! takes no processor meanwhile.
+//! tokio's timers have millisecond resolution. A kernel timer wakes the thread within tens of microseconds, without
+//! spinning.
 //!
-//! Setting a timer that is the processor's earliest one programs the hardware, for which a virtual machine has to leave to its
-//! host. So there are two timers, and each is set while the other one is still to run out.
+//! Arming a CPU's earliest timer reprograms the hardware, which costs a VM exit. So two timers alternate, and each is
+//! armed while the other is pending.
 
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
@@ -17,42 +17,41 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::yield_now;
 
-/// After so many moments that had come already, others get their turn: answers are read, and what has begun goes on.
+/// Yield after this many consecutive overdue starts, so that other tasks can run and read responses.
 const IN_A_ROW_MAX: u32 = 16;
-/// A moment that follows another one sooner than this has often come when the thread has woken, and needs no timer.
+/// A deadline closer than this to the previous one has often passed by wake-up, and needs no timer.
 const AHEAD_MIN: Duration = Duration::from_micros(200);
 
 /// The timers of this thread.
 #[derive(Debug)]
 pub struct Pacer {
     present: Timer,
-    /// Is set for the next moment while the thread waits for the present one.
+    /// Armed for the next deadline while the thread waits for the current one.
     ahead: Timer,
-    /// Moments that had come already, one after the other.
+    /// Consecutive deadlines that had already passed.
     in_a_row: u32,
 }
 
 #[derive(Debug)]
 struct Timer {
     watched: AsyncFd<OwnedFd>,
-    /// When it runs out, unless somebody has heard of that already.
+    /// The deadline, until its expiry is consumed.
     set_for: Option<Instant>,
 }
 
 impl Pacer {
-    /// New timers. Must be called in a runtime.
+    /// Creates the timers. Must be called in a runtime.
     ///
     /// # Errors
-    /// What the system said.
+    /// Any OS error.
     pub fn new() -> io::Result<Pacer> {
         Ok(Pacer { present: Timer::new()?, ahead: Timer::new()?, in_a_row: 0 })
     }
 
-    /// Waits until this moment has come. If it has already, that costs no call of the system. `next` is the moment that is
-    /// likely to be waited for behind it, if one is known.
+    /// Waits until `moment`, with no system call if it has passed. `next` is the likely next deadline, if known.
     ///
     /// # Errors
-    /// What the system said.
+    /// Any OS error.
     pub async fn until(&mut self, moment: Instant, next: Option<Instant>) -> io::Result<()> {
         if self.ahead.set_for == Some(moment) {
             mem::swap(&mut self.present, &mut self.ahead);
@@ -87,9 +86,9 @@ impl Timer {
         if self.set_for == Some(moment) {
             return Ok(());
         }
-        // If it has run out and nobody has waited, the runtime forgets that here, and the kernel when it is set.
+        // Clear an unconsumed expiry in the runtime. Rearming clears it in the kernel.
         let _ = self.watched.try_io(Interest::READABLE, |_| Err::<(), _>(ErrorKind::WouldBlock.into()));
-        // No time at all would stop it.
+        // A zero duration would disarm the timer.
         let left = moment.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
         let it_value = Timespec::try_from(left).map_err(io::Error::other)?;
         let once = Itimerspec { it_interval: Timespec::default(), it_value };
@@ -126,7 +125,7 @@ mod tests {
         wait(async {
             let (began, mut pacer) = (Instant::now(), Pacer::new().unwrap());
             let at = |us| began + Duration::from_micros(us);
-            // What is said to come next does so, or something earlier, or something later.
+            // The next deadline is at, before or after the hinted one.
             let waits =
                 [(0, 0), (0, 300), (300, 2_000), (2_000, 9_000), (2_001, 3_000), (9_000, 9_500), (9_500, 0)];
             for (due, next) in waits {
@@ -168,7 +167,7 @@ mod tests {
             let (mut pacer, mut other) = (Pacer::new().unwrap(), Pacer::new().unwrap());
             let at = |ms| began + Duration::from_millis(ms);
             drop(tokio::time::timeout(Duration::ZERO, pacer.until(at(1), None)).await);
-            // Meanwhile the first timer has run out.
+            // The first timer has expired by now.
             other.until(at(5), None).await.unwrap();
             pacer.until(at(20), None).await.unwrap();
             assert!(Instant::now() >= at(20));

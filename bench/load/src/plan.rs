@@ -1,50 +1,50 @@
-//! What a load consists of: how much is asked, for how long, and of which items.
+//! A load's specification: rate, duration, dataset and workload.
 //!
-//! A plan is data. It is given as JSON to programs that measure other systems.
+//! A plan is plain data, passed as JSON to the programs that measure other systems.
 
 use crate::operation::{Dataset, Kind, Sizes};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Most items. Their numbers have ten digits, and new ones need some, too.
+/// Item numbers have ten digits, and some are reserved for inserts.
 const ITEMS_MAX: u64 = 9_000_000_000;
-/// Operations a second that can be asked for.
+/// Allowed rates, in operations per second.
 const RATES: RangeInclusive<f64> = 0.001..=10_000_000.0;
-/// Longest time that an operation may be given, and that a stretch may last.
+/// Maximum operation timeout and stage duration.
 const TIME_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
-/// Most threads.
+/// Maximum number of load threads.
 const THREADS_MAX: u32 = 1024;
-/// Most items that are put at once before a load, unless it has more threads.
+/// Preload concurrency, unless the load has more threads.
 const FILLERS: u32 = 64;
-/// How long each of these puts may take at least. A system is slower after its start, and while its tables grow.
+/// Minimum timeout of a preload put. Targets are slower after startup and while their tables grow.
 const FILL_TIMEOUT_MIN: Duration = Duration::from_secs(30);
-/// Longest time that all of them may take.
+/// Timeout of the entire preload.
 const FILLED_WITHIN: Duration = Duration::from_secs(24 * 3600);
 
-/// A whole load.
+/// The specification of a load.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Plan {
     /// The items.
     pub dataset: Dataset,
-    /// What is done with them.
+    /// The operations.
     pub workload: Workload,
-    /// Its parts, one after the other, on the same connections.
+    /// Stages, run in order on the same connections.
     pub stretches: Vec<Stretch>,
-    /// How operations follow each other where their rate is given.
+    /// The arrival process of open-loop stages.
     pub arrivals: Arrivals,
-    /// Most operations in flight, on all threads together.
+    /// In-flight limit across all threads.
     pub in_flight_max: u32,
-    /// Threads that ask.
+    /// Number of load threads.
     pub threads: u32,
-    /// How long an operation may take. One that takes longer has failed.
+    /// Per-operation timeout.
     pub timeout: Duration,
-    /// Determines all that is drawn at random.
+    /// Seed of all random choices.
     pub seed: u64,
 }
 
 impl Plan {
-    /// The plan that puts each item once, before this one is carried out.
+    /// The preload plan, which puts each item once.
     pub fn filling(&self) -> Plan {
         let once = Stretch { lasts: FILLED_WITHIN, pace: Pace::Closed, is_measured: false };
         Plan {
@@ -56,10 +56,10 @@ impl Plan {
         }
     }
 
-    /// Whether it can be carried out.
+    /// Validates the plan.
     ///
     /// # Errors
-    /// What makes no sense in it.
+    /// A description of the invalid setting.
     pub fn check(&self) -> Result<(), String> {
         let Plan { dataset, stretches, in_flight_max, threads, timeout, .. } = self;
         if !(1..=THREADS_MAX).contains(threads) {
@@ -90,14 +90,14 @@ impl Plan {
     }
 }
 
-/// A part of a load.
+/// A stage of a load.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Stretch {
-    /// How long operations begin.
+    /// How long new operations are started.
     pub lasts: Duration,
-    /// How many.
+    /// The offered load.
     pub pace: Pace,
-    /// Whether its figures count. Those of a warm-up do not.
+    /// False for a warm-up.
     pub is_measured: bool,
 }
 
@@ -122,33 +122,32 @@ impl Stretch {
     }
 }
 
-/// How many operations begin.
+/// The offered load of a stage.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Pace {
-    /// As many as are allowed in flight; each is followed by the next (a closed loop).
+    /// A closed loop at the in-flight limit.
     Closed,
-    /// So many a second, whether earlier ones have ended or not (an open loop). The rate goes evenly from the first to
-    /// the second.
+    /// An open loop whose rate ramps linearly.
     Open {
-        /// At the beginning.
+        /// Initial rate.
         from_per_second: f64,
-        /// At the end.
+        /// Final rate.
         to_per_second: f64,
     },
 }
 
-/// How operations follow each other in an open loop.
+/// The arrival process of an open loop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Arrivals {
     /// At equal intervals.
     Even,
-    /// At random, as from many clients who know nothing of each other: a Poisson process.
+    /// A Poisson process, as from many independent clients.
     Poisson,
 }
 
-/// What is done with items.
+/// The operations of a load.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
@@ -156,15 +155,15 @@ pub enum Workload {
     Fill,
     /// Operations are drawn at random.
     Mix {
-        /// The kinds, and how often each is drawn.
+        /// Operation kinds and their weights.
         kinds: Vec<(Kind, u32)>,
-        /// Which items.
+        /// The key distribution.
         keys: Keys,
-        /// The part of puts that make new items, in percent.
+        /// Percentage of puts that insert new items.
         inserts_percent: u32,
-        /// Most items of a query and a scan. How many are wanted is drawn anew each time.
+        /// Upper bound of the random item limit of each query or scan.
         range_items_max: u32,
-        /// How many items a batch has.
+        /// Items per batch.
         batch_items: u32,
     },
 }
@@ -189,30 +188,30 @@ impl Workload {
     }
 }
 
-/// Which items are drawn more often than others.
+/// A key distribution.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Keys {
-    /// None.
+    /// All items are equally likely.
     Uniform,
-    /// A few, all over the numbers: the n-th most frequent one is drawn in proportion to `n^-exponent`.
+    /// Scrambled Zipfian: the n-th most popular item has a probability proportional to `n^-exponent`.
     Zipfian {
         /// Between 0 and 1; YCSB has 0.99.
         exponent: f64,
     },
-    /// The newest ones, as by [`Keys::Zipfian`].
+    /// Like [`Keys::Zipfian`], with the newest items most popular.
     Latest {
-        /// The same.
+        /// The Zipfian exponent.
         exponent: f64,
     },
-    /// The first ones.
+    /// The lowest-numbered items are hot.
     HotSpot {
-        /// How many of the items are hot, in percent.
+        /// Percentage of items that are hot.
         items_percent: f64,
-        /// How many operations go to them, in percent.
+        /// Percentage of operations on hot items.
         operations_percent: f64,
     },
-    /// One after the other, and again from the beginning.
+    /// In order, wrapping around.
     Sequential,
 }
 

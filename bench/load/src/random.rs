@@ -1,7 +1,6 @@
-//! Numbers that look random and that a seed determines (SplitMix64: Steele, Lea, Flood: "Fast splittable
-//! pseudorandom number generators", 2014).
+//! A seeded PRNG: SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014).
 
-/// A sequence of numbers, from a seed.
+/// A seeded pseudorandom generator.
 #[derive(Clone, Debug)]
 pub struct Random(pub u64);
 
@@ -18,7 +17,7 @@ impl Random {
     }
 }
 
-/// The finaliser: another number for each number.
+/// The finaliser, a bijection.
 pub fn mix(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);

@@ -1,4 +1,4 @@
-//! Carries out plans.
+//! Plan execution.
 
 use crate::interval::Interval;
 use crate::operation::{Dataset, Fault, FaultKind, Session, Share, Target};
@@ -18,33 +18,32 @@ use tokio::time::timeout;
 #[cfg(test)]
 mod tests;
 
-/// How long a system may take until a thread is connected to it, and until it has room for the items.
+/// Timeouts for connecting and for preparing the target.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(10);
 const PREPARED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Why a load did not take place.
+/// Why a load could not run.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// The system cannot be reached, or has no room for the items.
+    /// Connecting to the target or preparing it failed.
     #[error("the target cannot be measured: {0}")]
     Connect(Fault),
-    /// The system has no thread or timer for it.
+    /// An OS thread or timer could not be created.
     #[error("load thread: {0}")]
     Thread(io::Error),
-    /// The plan makes no sense, or the program that gave it does not listen.
+    /// The plan is invalid, or its sender has stopped reading.
     #[error("{0}")]
     Protocol(String),
 }
 
-/// Carries out a plan on `plan.threads` threads. `watch` is called on the calling thread with what all of them have
-/// ended since the last time: at each whole second, and at the end of each stretch. With [`Workload::Fill`] the target
-/// is prepared first.
+/// Executes a plan on `plan.threads` threads. Calls `watch` on the calling thread with their merged results, every
+/// second and at the end of each stage. [`Workload::Fill`] prepares the target first.
 ///
-/// When `stop` becomes true nothing more begins, and what is in flight has a second to end. A target that goes away
-/// while it is measured is no error of the load: its operations fail, at the pace of the plan.
+/// Once `stop` is set, no operation starts, and those in flight get one second to complete. Losing the target mid-run
+/// is not an error: its operations fail at the planned rate.
 ///
 /// # Errors
-/// See [`LoadError`]. Nothing was measured then.
+/// See [`LoadError`]. Nothing was measured in that case.
 pub fn run<T: Target>(
     target: &T,
     plan: &Plan,
@@ -72,7 +71,7 @@ pub fn run<T: Target>(
             told.push(hear);
         }
         drop(connected);
-        // All begin at the same moment, or none does: a thread without a beginning ends.
+        // All threads start together or not at all: a thread that gets no start time exits.
         if are_connected.iter().count() == starts.len() {
             let began = Instant::now();
             for start in starts {
@@ -89,7 +88,7 @@ pub fn run<T: Target>(
     })
 }
 
-/// Adds up what all threads hand over, until all have ended.
+/// Merges the threads' intervals until all threads have exited.
 fn gather(told: &[Receiver<Interval>], mut watch: impl FnMut(Interval)) {
     loop {
         let mut parts = told.iter().filter_map(|told| told.recv().ok());
@@ -99,7 +98,7 @@ fn gather(told: &[Receiver<Interval>], mut watch: impl FnMut(Interval)) {
     }
 }
 
-/// What one thread does from its beginning to its end. It says when it is connected, and waits to be started.
+/// The body of a load thread. Reports when it is connected, then waits for the start time.
 fn ask<T: Target>(
     target: &T,
     part: Part<'_>,
@@ -128,8 +127,8 @@ fn prepare<T: Target>(target: &T, dataset: &Dataset) -> Result<(), LoadError> {
     runtime.block_on(prepared).map_err(LoadError::Connect)
 }
 
-/// One queue for the tasks of operations and those of the target's client. With a `LocalSet` there would be two, and one more
-/// call of the system for each answer that passes between them.
+/// Operations and the target's client share one task queue. A `LocalSet` would add a second queue, and one system call
+/// per response that crosses between them.
 fn runtime() -> Result<LocalRuntime, LoadError> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
     runtime.map_err(LoadError::Thread)

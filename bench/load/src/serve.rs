@@ -1,4 +1,4 @@
-//! Carries out the plan of another program: lines of JSON on standard input and output.
+//! Executes a plan for another process, using JSON lines on stdin and stdout.
 
 use crate::interval::Interval;
 use crate::operation::Target;
@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::Builder;
 
-/// Reads a [`Plan`] from standard input, a line of JSON, and carries it out. Each [`Interval`] is a line on standard
-/// output. The end of standard input stops the load.
+/// Reads a [`Plan`] from stdin as one JSON line and executes it, printing each [`Interval`] as a line. EOF on stdin
+/// stops the load.
 ///
 /// # Errors
 /// See [`LoadError`].
@@ -64,7 +64,7 @@ mod tests {
     use std::io::pipe;
     use std::time::Duration;
 
-    /// A closed loop of gets that lasts so long.
+    /// A plan for a closed loop of gets.
     fn line(lasts: Duration) -> String {
         serde_json::to_string(&plan(Pace::Closed, lasts)).unwrap() + "\n"
     }

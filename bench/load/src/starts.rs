@@ -1,27 +1,26 @@
-//! When operations are due in an open loop.
+//! The schedule of an open loop.
 
 use crate::draw::exponential;
 use crate::plan::Arrivals;
 use crate::random::{Random, mix};
 use std::time::Duration;
 
-/// The moments at which operations are due, counted from the beginning of the load. They have no end.
+/// An infinite sequence of start times, relative to the start of the load.
 #[derive(Clone, Debug)]
 pub struct Starts {
     per_second: f64,
-    /// By how much the rate rises in a second.
+    /// Rate increase per second.
     rise: f64,
-    /// Where intervals are drawn from, if they are not equal.
+    /// The generator of random intervals; `None` for even arrivals.
     random: Option<Random>,
-    /// How many operations of the whole load have been due at the last moment, or will be at the next one if intervals
-    /// are equal.
+    /// Cumulative operation count across all threads, at the last start time (the next one for even arrivals).
     count: f64,
-    /// How many threads share them.
+    /// Number of threads that share the schedule.
     threads: u32,
 }
 
 impl Starts {
-    /// So many operations a second, on average. The seed determines random intervals.
+    /// A schedule with a mean rate of `per_second`. The seed determines random intervals.
     pub fn new(arrivals: Arrivals, seed: u64, per_second: f64) -> Starts {
         assert!(per_second.is_finite() && per_second > 0.0, "{per_second} operations per second");
         let random = match arrivals {
@@ -31,23 +30,22 @@ impl Starts {
         Starts { per_second, rise: 0.0, random, count: 0.0, threads: 1 }
     }
 
-    /// The same, but the rate goes evenly to another one within this time.
+    /// Ramps the rate linearly to `per_second` over `within`.
     pub fn to(self, per_second: f64, within: Duration) -> Starts {
         assert!(per_second.is_finite() && per_second > 0.0, "{per_second} operations per second");
         Starts { rise: (per_second - self.per_second) / within.as_secs_f64(), ..self }
     }
 
-    /// The part of one of several threads: every n-th moment, or random ones at the n-th part of the rate.
+    /// One of n threads' share: every n-th start, or random arrivals at 1/n of the rate.
     pub fn of_thread(self, thread: u32, threads: u32) -> Starts {
         let random = self.random.map(|Random(seed)| Random(mix(seed.wrapping_add(u64::from(thread)))));
         let count = if random.is_none() { f64::from(thread) } else { 0.0 };
         Starts { random, count, threads, ..self }
     }
 
-    /// The moment at which so many operations have been due before. The rate is `per_second + rise * time`, and its
-    /// integral is the count.
+    /// The time at which the integral of the rate, `per_second + rise * time`, reaches `count`.
     fn moment(&self, count: f64) -> Duration {
-        // A falling rate reaches 0 at some time; behind it moments only have to rise on.
+        // A falling rate eventually reaches 0; after that, times only need to keep increasing.
         let root = (self.per_second.powi(2) + 2.0 * self.rise * count).max(0.0).sqrt();
         Duration::from_secs_f64(2.0 * count / (self.per_second + root))
     }
@@ -90,7 +88,7 @@ mod tests {
         assert!(times.is_sorted());
         let seconds = times[times.len() - 1].as_secs_f64();
         assert!((98.0..102.0).contains(&seconds), "100,000 starts took {seconds} s");
-        // Of exponential intervals one in e is longer than the mean.
+        // A fraction 1/e of exponential intervals exceeds the mean.
         let long = times.windows(2).filter(|pair| pair[1] - pair[0] > Duration::from_millis(1)).count();
         assert!((36_000..37_600).contains(&long), "{long} intervals are longer than the mean");
         assert!(starts(7).eq(times.iter().copied()) && !starts(8).eq(times.iter().copied()));

@@ -1,8 +1,8 @@
-//! The request for one step of an engine, its outcome, and the items that all engines store.
+//! Requests, results and data of the engine benchmark's steps.
 //!
-//! Every step runs in a process of its own, which opens the engine's directory, does the step, prints its
-//! [`Outcome`] as one line of JSON and ends without closing anything, as if it was killed. So the memory and
-//! IO of an engine are those of its process, and the next step must find whatever it acknowledged.
+//! Each step runs in its own process, which opens the engine, runs the step, prints its [`Outcome`] as one JSON line
+//! and exits without cleanup, like a crash. The process's memory and I/O are thus the engine's, and the next step must
+//! find every acknowledged write.
 
 pub use crate::random::Random;
 
@@ -19,19 +19,19 @@ use std::time::{Duration, Instant};
 pub const KEY_BYTES: usize = 16;
 /// Smallest value: the bytes that distinguish it from all others.
 pub const VALUE_BYTES_MIN: usize = 40;
-/// How many acknowledged writes of a step are remembered, for the next one to look for.
+/// Acknowledged writes that a step records for the next step to verify.
 const WITNESSES_MAX: usize = 1024;
-/// Longest latency that is recorded exactly; longer ones count as this.
+/// Longer latencies are clamped to this.
 const LATENCY_NS_MAX: u64 = 60_000_000_000;
-/// Size of the blocks in which the kernel counts the space of files.
+/// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-/// What a process is asked to do.
+/// A request to run one step.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
-    /// Which engine.
+    /// The engine's name.
     pub engine: String,
-    /// Where its files are, or will be.
+    /// The data directory.
     pub directory: PathBuf,
     /// What to do.
     pub step: Step,
@@ -39,46 +39,46 @@ pub struct Request {
     pub data: Data,
     /// Memory for caches and buffers, together.
     pub memory_bytes: u64,
-    /// Size of the leaves of a tree that can choose it.
+    /// Leaf size, for engines where it is configurable.
     pub leaf_bytes: usize,
-    /// Counts the steps, so that versions written by this one are greater than those of earlier ones.
+    /// Step counter, so that this step writes higher versions than earlier steps.
     pub epoch: u32,
-    /// A control group that bounds the process's memory, page cache included; the process enters it first.
+    /// A cgroup that limits memory, including the page cache. The process joins it first.
     pub group: Option<PathBuf>,
-    /// Operations that each writer or reader begins in a second; without this, each is followed by the next at once.
+    /// Operations per second for each writer or reader; `None` for a closed loop.
     #[serde(default)]
     pub per_second: Option<f64>,
 }
 
-/// The items there are.
+/// The dataset.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Data {
-    /// How many.
+    /// Number of items.
     pub items: u64,
-    /// Size of each one's value.
+    /// Size of each value.
     pub value_bytes: usize,
 }
 
 /// One step.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Step {
-    /// Puts every item once, in the order of numbers, which is a random order of keys, and lets all background
-    /// work end. Only the end of it must be durable.
+    /// Puts every item once, by number (random key order), and waits for background work. Durability is required only
+    /// at the end.
     Load,
-    /// Overwrites items picked at random, each write durable before the next one of its writer.
+    /// Overwrites random items. Each writer waits for durability before its next write.
     Put {
-        /// Writers at the same time.
+        /// Concurrent writers.
         writers: u64,
-        /// For how long.
+        /// Duration.
         seconds: f64,
     },
     /// Gets items picked at random.
     Get {
-        /// Readers at the same time.
+        /// Concurrent readers.
         readers: u64,
-        /// For how long at most.
+        /// Maximum duration.
         seconds: f64,
-        /// Most gets: so few that hardly any page is read twice.
+        /// Maximum gets, low enough that few pages are read twice.
         gets_max: u64,
         /// How many items to choose from, counted from the first.
         among: u64,
@@ -87,12 +87,12 @@ pub enum Step {
     },
     /// Reads all items in key order.
     Scan,
-    /// Puts and gets by a few writers and readers, first with no background work, then while it goes on.
+    /// A light mixed load, first without and then during flushes or compaction.
     Merge {
-        /// For how long each.
+        /// Duration of each phase.
         seconds: f64,
     },
-    /// Opens, gets one item, and then looks for these writes.
+    /// Opens the engine, gets one item, then verifies earlier writes.
     Restart {
         /// Numbers and the versions that must be found.
         expected: Vec<(u64, u64)>,
@@ -102,43 +102,43 @@ pub enum Step {
 /// The outcome of a step; fields that do not apply to it are empty.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Outcome {
-    /// From the beginning of the opening to the first answer, in milliseconds.
+    /// Time from open to the first response, in milliseconds.
     pub open_ms: f64,
-    /// What was measured, in seconds.
+    /// Measured duration.
     pub seconds: f64,
     /// Puts.
     pub puts: Option<Latencies>,
     /// Gets.
     pub gets: Option<Latencies>,
-    /// Puts and gets while background work went on.
+    /// Puts and gets during background work.
     pub merging: Option<(Latencies, Latencies)>,
-    /// Writes that were refused, to be tried again.
+    /// Writes rejected and retried.
     pub refused: u64,
-    /// Answers that were not what had been written, and errors.
+    /// Incorrect responses and errors.
     pub wrong: u64,
     /// The first of them.
     pub first_fault: Option<String>,
     /// Items read by a scan.
     pub scanned: u64,
-    /// Bytes that the device read and wrote for the process while it was measured.
+    /// The process's device I/O during the measurement.
     pub io: Io,
     /// Pages read from the device meanwhile, if the engine counts them.
     pub page_reads: Option<u64>,
-    /// Bytes that the engine itself has written to log and pages meanwhile, if it counts them.
+    /// Bytes written to the WAL and pages, if the engine counts them.
     pub engine_written: Option<u64>,
     /// Puts in each second.
     pub timeline: Vec<u64>,
-    /// Bytes that its files take on the device.
+    /// Disk usage in bytes.
     pub disk_bytes: u64,
-    /// Bytes that its files would take without reserved space, if the engine knows.
+    /// Disk usage excluding preallocated space, if known.
     pub used_bytes: Option<u64>,
-    /// The process's greatest memory, in bytes.
+    /// Peak memory in bytes.
     pub memory_max_bytes: u64,
-    /// The part of its present memory that belongs to no file.
+    /// Current anonymous memory.
     pub memory_anonymous_bytes: u64,
-    /// Writes that must be found from now on.
+    /// Acknowledged writes that later steps must find.
     pub witnesses: Vec<(u64, u64)>,
-    /// What a reader of the figures should know about how they were measured.
+    /// Notes on the measurement method.
     pub notes: Vec<String>,
 }
 
@@ -147,7 +147,7 @@ pub struct Outcome {
 pub struct Latencies {
     /// Operations.
     pub count: u64,
-    /// Operations a second.
+    /// Operations per second.
     pub per_second: f64,
     /// Median, in microseconds.
     pub p50_us: f64,
@@ -155,11 +155,11 @@ pub struct Latencies {
     pub p99_us: f64,
     /// 99.9th percentile.
     pub p999_us: f64,
-    /// The longest.
+    /// Maximum.
     pub max_us: f64,
 }
 
-/// Bytes that went between a process and the device.
+/// A process's device I/O.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Io {
     /// Read.
@@ -169,13 +169,13 @@ pub struct Io {
 }
 
 impl Io {
-    /// Of this process, so far; zero if the kernel does not tell.
+    /// This process's totals; zero if unavailable.
     pub fn now() -> Io {
         let text = fs::read_to_string("/proc/self/io").unwrap_or_default();
         Io { read_bytes: field(&text, "read_bytes:"), write_bytes: field(&text, "write_bytes:") }
     }
 
-    /// Since then.
+    /// I/O since this sample.
     pub fn since(self) -> Io {
         let now = Io::now();
         Io {
@@ -185,14 +185,14 @@ impl Io {
     }
 }
 
-/// The number behind a name at the beginning of a line.
+/// Parses the number on the line that starts with `name`.
 fn field(text: &str, name: &str) -> u64 {
     let value = text.lines().find_map(|line| line.strip_prefix(name));
     value.and_then(|value| value.split_whitespace().next()).and_then(|value| value.parse().ok()).unwrap_or(0)
 }
 
 impl Outcome {
-    /// Records the memory and the files of the process at the end of a step.
+    /// Records memory and disk usage at the end of a step.
     pub fn take_stock(&mut self, directory: &Path) {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         self.memory_max_bytes = field(&status, "VmHWM:") * 1024;
@@ -200,7 +200,7 @@ impl Outcome {
         self.disk_bytes = bytes_on_disk(directory).unwrap_or(0);
     }
 
-    /// Counts what went wrong.
+    /// Records a failure.
     pub fn fault(&mut self, reason: String) {
         self.wrong += 1;
         self.first_fault.get_or_insert(reason);
@@ -215,7 +215,7 @@ impl Outcome {
         }
     }
 
-    /// Compares a value with what must be found.
+    /// Compares a value with the expected version.
     pub fn found(&mut self, number: u64, version: u64, value: Option<&[u8]>, value_bytes: usize) {
         if value.is_none_or(|value| value != self::value(number, version, value_bytes)) {
             self.fault(format!("item {number}, version {version}: found {}", told(value)));
@@ -237,7 +237,7 @@ impl Outcome {
     }
 }
 
-/// Bytes of the blocks of all files of a directory.
+/// Bytes allocated to the files of a directory.
 pub fn bytes_on_disk(directory: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(directory)? {
@@ -252,7 +252,7 @@ pub fn bytes_on_disk(directory: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// The latencies of one kind of operation, as they come.
+/// The latency histogram of one operation kind.
 struct Recorded(Histogram<u64>);
 
 impl Recorded {
@@ -278,7 +278,7 @@ impl Recorded {
     }
 }
 
-/// What one writer or reader has counted.
+/// Statistics of one writer or reader.
 pub struct Tally {
     puts: Recorded,
     gets: Recorded,
@@ -296,7 +296,7 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// Nothing counted yet.
+    /// Creates empty statistics.
     pub fn new() -> Tally {
         Tally {
             puts: Recorded::new(),
@@ -309,7 +309,7 @@ impl Tally {
         }
     }
 
-    /// A put that began then, of a step that began at `start`, is durable.
+    /// Records a durable put. `start` is the step's start time and `began` the put's.
     pub fn put(&mut self, start: Instant, began: Instant, pick: Pick) {
         self.puts.record(began);
         let second = usize::try_from(start.elapsed().as_secs()).expect("a step ends some day");
@@ -323,7 +323,7 @@ impl Tally {
         self.witnesses.push((pick.number, pick.version));
     }
 
-    /// A get that began then was answered, with this value if there is one.
+    /// Records a get and the value it returned, if any.
     pub fn get(&mut self, began: Instant, number: u64, value: Option<&[u8]>) {
         self.gets.record(began);
         if !value.is_some_and(|value| is_value_of(value, number)) {
@@ -331,17 +331,17 @@ impl Tally {
         }
     }
 
-    /// Something without a value was read.
+    /// Records a read that has no value to check.
     pub fn read(&mut self, began: Instant) {
         self.gets.record(began);
     }
 
-    /// A write was refused, and will be tried again.
+    /// Records a rejected write that will be retried.
     pub fn refuse(&mut self) {
         self.refused += 1;
     }
 
-    /// Something failed.
+    /// Records a failure.
     pub fn fault(&mut self, reason: String) {
         self.wrong += 1;
         self.first_fault.get_or_insert(reason);
@@ -400,7 +400,7 @@ impl Tally {
     }
 }
 
-/// What was found instead of a value.
+/// Describes an unexpected value.
 pub fn told(value: Option<&[u8]>) -> String {
     match value.map(|value| (value.len(), read_u64(value, 16), read_u64(value, 8))) {
         None => "nothing".to_owned(),
@@ -413,9 +413,9 @@ pub fn told(value: Option<&[u8]>) -> String {
 /// An item to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pick {
-    /// Which.
+    /// The item number.
     pub number: u64,
-    /// What it shall be.
+    /// The version to write.
     pub version: u64,
 }
 
@@ -503,13 +503,13 @@ fn read_u64_be(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..at + 8).map(|eight| u64::from_be_bytes(eight.try_into().expect("eight bytes")))
 }
 
-/// Moves this process into the control group of its request.
+/// Moves this process into the request's cgroup.
 ///
 /// # Errors
-/// What the system said.
+/// Any OS error.
 pub fn enter_group(request: &Request) -> io::Result<()> {
     match &request.group {
-        // The number 0 stands for the process that writes it.
+        // PID 0 means the writing process.
         Some(group) => fs::write(group.join("cgroup.procs"), "0"),
         None => Ok(()),
     }

@@ -1,7 +1,7 @@
-//! The counts of a phase: latencies of operations that succeeded, and everything that did not.
+//! Statistics of a phase: latencies of successes, and failure counts.
 //!
-//! Every attempt is counted before it is made, and ends as exactly one of a success, an error or a
-//! wrong answer; [`Measured::faults`] checks this.
+//! Every attempt is counted up front and ends as exactly one success, error or incorrect response; [`Measured::faults`]
+//! checks this.
 
 use crate::machine::Busy;
 use hdrhistogram::Histogram;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-/// Longest latency that is recorded exactly; longer ones count as this.
+/// Longer latencies are clamped to this.
 const LATENCY_NS_MAX: u64 = 60_000_000_000;
 
 /// Counts of one phase.
@@ -36,24 +36,24 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// An operation begins.
+    /// Records an attempt.
     pub fn attempt(&mut self) {
         self.attempts += 1;
     }
 
-    /// An operation that began at this time got the right answer.
+    /// Records a correct response to an operation started at `began`.
     pub fn success(&mut self, began: Instant) {
         let ns = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
         self.latencies.saturating_record(ns);
     }
 
-    /// An operation failed.
+    /// Records a failure.
     pub fn error(&mut self, reason: impl Display) {
         self.errors += 1;
         self.first_fault.get_or_insert_with(|| reason.to_string());
     }
 
-    /// An operation got an answer that differs from what was put.
+    /// Records a response that differs from what was written.
     pub fn wrong(&mut self, reason: impl Display) {
         self.wrong += 1;
         self.first_fault.get_or_insert_with(|| reason.to_string());
@@ -64,7 +64,7 @@ impl Tally {
         self.latencies.len()
     }
 
-    /// The figures of all operations of a phase together.
+    /// Summarizes the phase.
     pub fn measure(self, took: Duration, busy: Option<Busy>) -> Measured {
         let percentile = |quantile| self.latencies.value_at_quantile(quantile) as f64 / 1000.0;
         Measured {
@@ -83,7 +83,7 @@ impl Tally {
     }
 }
 
-/// The figures of one phase of one round.
+/// Results of one phase of one round.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Measured {
     /// Median latency in microseconds.
@@ -95,24 +95,24 @@ pub struct Measured {
     pub p999_us: f64,
     /// Longest latency in microseconds.
     pub max_us: f64,
-    /// Successes a second, from the beginning of the first operation to the end of the last one.
+    /// Successes per second, from the first start to the last completion.
     pub per_second: f64,
     /// Operations that succeeded.
     pub successes: u64,
     /// Operations that failed.
     pub errors: u64,
-    /// Operations with a wrong answer.
+    /// Operations with an incorrect response.
     pub wrong: u64,
     /// Operations begun.
     pub attempts: u64,
-    /// The first failure or wrong answer.
+    /// The first failure or incorrect response.
     pub first_fault: Option<String>,
-    /// How busy the machine was meanwhile.
+    /// CPU utilization during the phase.
     pub busy: Option<Busy>,
 }
 
 impl Measured {
-    /// What makes the figures untrustworthy.
+    /// Problems that invalidate the results.
     pub fn faults(&self) -> Vec<String> {
         let mut faults = Vec::new();
         if self.successes == 0 {

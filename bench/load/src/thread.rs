@@ -1,6 +1,6 @@
-//! One thread of a load: it begins operations when they are due, and hands over what has ended, second by second.
+//! A load thread: starts operations on schedule and reports results every second.
 //!
-//! All threads hand over at the same moments, so that their intervals can be added up one by one.
+//! All threads use the same interval boundaries, so their intervals can be merged one to one.
 
 use crate::backlog::Backlog;
 use crate::flights::Flights;
@@ -17,13 +17,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-/// How often operations that take too long are looked for: ten times in each second.
+/// Interval between timeout checks.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
-/// How long after the end of a stretch its last operations may begin. A load that is further behind cannot keep its
-/// pace, and leaves the rest out.
+/// How long after the end of a stage its operations may still start. A generator that lags further drops the rest.
 const LATE_MAX: Duration = Duration::from_millis(100);
-/// How long a load that was stopped waits for what is in flight, and how often it looks.
+/// Drain timeout of a stopped load, and its poll interval.
 const STOPPED_WITHIN: Duration = Duration::from_secs(1);
 const LAST_LOOKS_EVERY: Duration = Duration::from_millis(1);
 /// What a thread needs besides its connections.
@@ -31,12 +30,12 @@ pub struct Part<'a> {
     pub plan: &'a Plan,
     pub share: Share,
     pub operations: Operations,
-    /// Becomes true when the load is to end early.
+    /// Set to stop the load early.
     pub stop: &'a AtomicBool,
     pub tell: Sender<Interval>,
 }
 
-/// A thread under way. All times count from the beginning of the load.
+/// A running load thread. Times are relative to the start of the load.
 struct Thread<'a, S> {
     plan: &'a Plan,
     share: Share,
@@ -45,26 +44,27 @@ struct Thread<'a, S> {
     flights: Rc<Flights<S>>,
     pacer: Pacer,
     began: Instant,
-    /// The last look at the clock.
+    /// The last clock reading.
     now: Duration,
     next_look: Duration,
-    /// When the next whole second is over.
+    /// The next one-second boundary.
     second: Duration,
-    /// The place of the present stretch, and when it ends.
+    /// Index and end time of the current stage.
     stretch: usize,
     end: Duration,
     backlog: Backlog,
     processor_time: Duration,
 }
 
-/// Carries out a thread's part of the plan. Must run where tasks can be spawned locally.
+/// Executes one thread's share of the plan. Requires a runtime that can spawn local tasks.
 ///
 /// # Errors
-/// If the system has no timer for it.
+/// If the OS timer fails.
 pub async fn carry_out<S: Session>(part: Part<'_>, session: S, began: Instant) -> io::Result<()> {
     let Part { plan, share, operations, stop, tell } = part;
     let persistence = match plan.workload {
-        // A system that starts or grows may have no room for a while. The last try has the rest of the time for its answer.
+        // A starting or growing target may reject writes for a while. The rest of the timeout is left for the last
+        // attempt.
         Workload::Fill => plan.timeout * 5 / 6,
         Workload::Mix { .. } => Duration::ZERO,
     };
@@ -85,7 +85,7 @@ pub async fn carry_out<S: Session>(part: Part<'_>, session: S, began: Instant) -
         processor_time: processor_time(),
     };
     thread.carry_out().await?;
-    // A system that is gone says no good-bye.
+    // An unreachable target never acknowledges the close.
     let _ = tokio::time::timeout(STOPPED_WITHIN, thread.flights.session().close()).await;
     Ok(())
 }
@@ -118,16 +118,16 @@ impl<S: Session> Thread<'_, S> {
         self.finish().await
     }
 
-    /// Keeps operations in flight until the end of the stretch. Says whether the load goes on then.
+    /// Keeps operations in flight until the stage ends. Returns whether the load continues.
     async fn closed_loop(&mut self) -> io::Result<bool> {
         self.flights.begin_loops(self.share.in_flight_max);
         let goes_on = self.wait_until(self.end, None).await?;
-        // If the next stretch is a closed loop too, this one just goes on.
+        // If the next stage is also a closed loop, the loops keep running.
         self.flights.end_loops();
         Ok(goes_on)
     }
 
-    /// Begins an operation at each of these moments in the stretch. Says whether the load goes on then.
+    /// Starts an operation at each scheduled time in the stage. Returns whether the load continues.
     async fn open_loop(&mut self, starts: impl Iterator<Item = Duration>) -> io::Result<bool> {
         let end = self.end;
         let mut starts = starts.take_while(|due| *due < end).peekable();
@@ -147,7 +147,7 @@ impl<S: Session> Thread<'_, S> {
         self.wait_until(end, None).await
     }
 
-    /// Waits until this moment, which `next` follows. Says whether the load goes on then.
+    /// Waits until `moment`; `next` is the following deadline. Returns whether the load continues.
     async fn wait_until(&mut self, moment: Duration, next: Option<Duration>) -> io::Result<bool> {
         loop {
             let (until, next) =
@@ -166,9 +166,9 @@ impl<S: Session> Thread<'_, S> {
         }
     }
 
-    /// Gives up what takes too long, and hands over the seconds that have passed.
+    /// Cancels timed-out operations and reports completed seconds.
     fn look(&mut self) {
-        // Whole seconds are among these moments, so that none is missed.
+        // The check times include every one-second boundary, so none is missed.
         while self.next_look <= self.now {
             self.next_look += LOOK_EVERY;
         }
@@ -185,7 +185,7 @@ impl<S: Session> Thread<'_, S> {
         }
     }
 
-    /// Hands over what has ended, as of this moment. What ends from now on belongs to this stretch.
+    /// Reports the interval ending at `until`. Later completions belong to stage `next`.
     fn hand_over(&mut self, until: Duration, next: usize) {
         let processor_time = processor_time();
         let mut interval = self.flights.take(Interval::new(next, until));
@@ -197,16 +197,16 @@ impl<S: Session> Thread<'_, S> {
         if self.second <= until {
             self.second += SECOND;
         }
-        // Nobody hears it any more if another thread has failed.
+        // The receiver is gone if another thread has failed.
         let _ = self.tell.send(interval);
     }
 
-    /// If operations have piled up, whether that is because the target answered nothing; nothing as long as that is not clear.
+    /// If there is a backlog, whether an unresponsive target caused it; `None` if not yet known.
     fn was_gone(&self) -> Option<bool> {
         self.flights.was_gone(self.backlog.overloaded_since()?)
     }
 
-    /// Waits for what is in flight, which belongs to the last interval.
+    /// Drains in-flight operations into the last interval.
     async fn finish(&mut self) -> io::Result<()> {
         self.flights.end_loops();
         let (from, ended) = (self.now, self.now.min(self.end));
@@ -222,8 +222,8 @@ impl<S: Session> Thread<'_, S> {
         }
         let left = unanswered("interrupted", "no answer before the load was ended".to_owned());
         self.flights.give_up(Duration::MAX, &left);
-        // An overloaded target has worked on after the end, and its rate is that of the whole time. Otherwise a few
-        // late answers must not make the rate look lower than it was.
+        // An overloaded target kept working during the drain, so that time counts towards its rate. Otherwise, a few
+        // late responses must not lower the rate.
         let is_overloaded = self.was_gone() == Some(false);
         self.hand_over(if is_overloaded { self.now } else { ended }, self.stretch);
         Ok(())
@@ -234,7 +234,7 @@ fn unanswered(code: &str, message: String) -> Fault {
     Fault { kind: FaultKind::Unanswered, code: code.to_owned(), message }
 }
 
-/// Processor time that this thread has taken.
+/// This thread's CPU time.
 fn processor_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }

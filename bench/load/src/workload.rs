@@ -1,6 +1,6 @@
-//! Draws the operations of a load, one after the other.
+//! Generates a load's operations.
 //!
-//! Each thread draws its own. Only the numbers of new items are counted by all threads together.
+//! Each thread has its own generator. Only the counter for new items is shared.
 
 use crate::draw::{self, Zipfian};
 use crate::operation::{Kind, Operation, Sizes};
@@ -9,19 +9,19 @@ use crate::random::{Random, mix};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Items of a transaction, as an order with its lines has them. Many more would get in each other's way.
+/// Items per transaction, like an order with its lines. Many more would cause conflicts.
 const TRANSACTION_ITEMS: u32 = 10;
 
-/// The operations of one thread; those of [`Workload::Fill`] have an end.
+/// One thread's operations; finite for [`Workload::Fill`].
 #[derive(Debug)]
 pub struct Operations {
-    /// Items that are there before the load begins, or are to be put.
+    /// Number of items preloaded, or to preload.
     items: u64,
     bytes: Sizes,
     /// The number of the next new item, for all threads.
     next_item: Arc<AtomicU64>,
     random: Random,
-    /// What is drawn; nothing if each item is put once.
+    /// The operation mix; `None` for a preload.
     mix: Option<Mix>,
 }
 
@@ -35,7 +35,7 @@ struct Mix {
 }
 
 impl Operations {
-    /// Those of each thread. The plan must be [right](Plan::check).
+    /// Creates one generator per thread. The plan must be valid.
     pub fn of_threads(plan: &Plan) -> Vec<Operations> {
         let items = plan.dataset.items;
         let first = if plan.workload == Workload::Fill { 0 } else { items };
@@ -70,7 +70,7 @@ impl Iterator for Operations {
             let item = new_item();
             return (item < *items).then(|| Operation::Put { item, version: 0, bytes: size(bytes, random) });
         };
-        // Operations differ in what they write by chance only, which is enough.
+        // Random versions make writes distinct enough.
         let (kind, version) = (draw::weighted(random, &mix.kinds), random.draw() as u32);
         let there = next_item.load(Ordering::Relaxed);
         Some(match kind {
@@ -109,7 +109,7 @@ impl Iterator for Operations {
 }
 
 impl Mix {
-    /// So many items, each once. One that is drawn again makes room for the next one that is not there yet.
+    /// Chooses `count` distinct items. A duplicate is replaced by the next unused item.
     fn several(&mut self, count: u32, random: &mut Random, there: u64) -> Vec<u64> {
         let mut items = Vec::with_capacity(count as usize);
         for _ in 0..u64::from(count).min(there) {
@@ -131,11 +131,11 @@ fn size(sizes: &Sizes, random: &mut Random) -> u32 {
     }
 }
 
-/// Chooses among the items that are there.
+/// Chooses among existing items.
 #[derive(Debug)]
 enum Chooser {
     Uniform,
-    /// The n-th most frequent item is anywhere, and the same one for all threads.
+    /// Ranks are scattered over the items, identically on all threads.
     Zipfian {
         ranks: Zipfian,
         items: u64,
@@ -145,7 +145,7 @@ enum Chooser {
         hot_items: u64,
         operations_share: f64,
     },
-    /// The next number, and how many threads take turns.
+    /// The next item, and the thread count as the stride.
     Sequential {
         next: u64,
         step: u64,
@@ -171,7 +171,7 @@ impl Chooser {
     fn choose(&mut self, random: &mut Random, there: u64) -> u64 {
         match self {
             Chooser::Uniform => random.below(there),
-            // New items change nothing here. Otherwise others would be frequent after each of them.
+            // Ignores new items, or every insert would change which items are popular.
             Chooser::Zipfian { ranks, items } => Random(ranks.draw(random)).below(*items),
             Chooser::Latest(ranks) => {
                 ranks.grow(there);
@@ -208,7 +208,7 @@ mod tests {
         Plan { dataset: Dataset { items: ITEMS, bytes, ..plan.dataset }, workload, threads, ..plan }
     }
 
-    /// What one thread draws of a workload, with other keys if some are given.
+    /// One thread's operations for a workload, optionally with another key distribution.
     fn drawn(workload: &str, other: Option<&str>) -> Vec<Operation> {
         let mut workload: Workload = workload.parse().unwrap();
         if let (Workload::Mix { keys, .. }, Some(other)) = (&mut workload, other) {
@@ -227,7 +227,7 @@ mod tests {
         drawn("get=1", Some(keys)).into_iter().map(item).collect()
     }
 
-    /// The part of items for which something is true.
+    /// The fraction of items that match a predicate.
     fn part(items: &[u64], is_true: impl Fn(u64) -> bool) -> f64 {
         items.iter().filter(|item| is_true(**item)).count() as f64 / items.len() as f64
     }
@@ -284,7 +284,7 @@ mod tests {
         let zipfian = read("zipfian");
         let mut counts = vec![0u32; ITEMS as usize];
         zipfian.iter().for_each(|item| counts[*item as usize] += 1);
-        // The most frequent item has one in 7.7.
+        // The most popular item gets one in 7.7 operations.
         assert!(counts.iter().max().is_some_and(|most| (6_000..8_000).contains(most)), "{counts:?}");
         assert!(counts.iter().filter(|count| **count > 0).count() > 500);
     }

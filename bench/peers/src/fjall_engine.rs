@@ -5,12 +5,12 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use std::path::Path;
 use std::time::Duration;
 
-/// Its own least.
+/// fjall's minimum.
 const JOURNAL_BYTES_MIN: u64 = 64 << 20;
 /// Memtables that a keyspace may have: the one written to, and one being flushed.
 const MEMTABLES: u64 = 2;
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
-/// Background work has ended once this many looks in a row have found none.
+/// Background work is considered done after this many consecutive idle polls.
 const QUIET_LOOKS: u32 = 10;
 
 pub struct Fjall {

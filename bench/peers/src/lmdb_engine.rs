@@ -1,4 +1,4 @@
-//! LMDB, by heed. Its memory is the page cache: it is bounded by the control group, if there is one.
+//! LMDB, through heed. It uses the page cache, which the cgroup limits, if there is one.
 
 use crate::{Batch, Fault, Peer};
 use heed::types::Bytes;
@@ -15,13 +15,13 @@ pub struct Lmdb {
 }
 
 impl Lmdb {
-    /// Opens it; without a flush at each commit while items are loaded.
+    /// Opens the database. Commits do not sync during the initial load.
     pub fn open(directory: &Path, is_load: bool) -> Result<Lmdb, Fault> {
         let mut options = EnvOpenOptions::new();
         options.map_size(MAP_BYTES).max_readers(READERS_MAX);
         // The kernel's read-ahead of mapped files reads 128 KiB for every item.
         let flags = if is_load { EnvFlags::NO_SYNC } else { EnvFlags::NO_READ_AHEAD };
-        // SAFETY: NO_SYNC gives up durability until `settle`, and nothing is asked of it before.
+        // SAFETY: NO_SYNC defers durability until `settle`, and nothing relies on it earlier.
         unsafe { options.flags(flags) };
         // SAFETY: the directory is this run's own; no other process changes the file while it is mapped.
         let env = unsafe { options.open(directory)? };

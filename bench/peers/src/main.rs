@@ -1,8 +1,8 @@
-//! The engines that the bench compares ours with, one step of one of them in each process.
+//! Runs the peer engines of the engine benchmark, one step per process.
 //!
-//! `evenkeel-bench-peers REQUEST`, a request being JSON as `evenkeel bench engine` writes it, prints the
-//! outcome as one line of JSON. Requests, outcomes and items come from `evenkeel_load`,
-//! so that all engines store the same bytes and are measured in the same way.
+//! `evenkeel-bench-peers REQUEST` takes a JSON request from `evenkeel bench engine` and prints the outcome as one JSON
+//! line. Requests, outcomes and items come from `evenkeel_load`, so all engines store the same bytes and are measured
+//! the same way.
 
 mod fjall_engine;
 mod lmdb_engine;
@@ -20,21 +20,21 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
-/// Why something failed, in the engine's own words.
+/// An engine's error.
 pub type Fault = Box<dyn Error + Send + Sync>;
 
 /// Items that are loaded together.
 pub type Batch = [([u8; steps::KEY_BYTES], Vec<u8>)];
 
-/// What the bench asks of an engine. Calls come from many threads at a time.
+/// An engine under test. Called concurrently from many threads.
 pub trait Peer: Send + Sync {
     /// Puts an item; it is durable on return.
     fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Fault>;
 
-    /// Shows the value of a key to `take`, or that there is none.
+    /// Passes the key's value, or `None`, to `take`.
     fn get(&self, key: &[u8], take: &mut dyn FnMut(Option<&[u8]>)) -> Result<(), Fault>;
 
-    /// Shows all items in order.
+    /// Passes all items to `take`, in key order.
     fn scan(&self, take: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), Fault>;
 
     /// Puts many items, which need not be durable yet.
@@ -43,10 +43,10 @@ pub trait Peer: Send + Sync {
     /// Makes what was loaded durable, and waits for the end of background work.
     fn settle(&self) -> Result<(), Fault>;
 
-    /// Does what its background work does, once over all data; false if it has no background work.
+    /// Runs a full compaction. Returns false if the engine has none.
     fn merge(&self) -> Result<bool, Fault>;
 
-    /// What a reader of the figures should know.
+    /// Notes for the report.
     fn notes(&self) -> Vec<String>;
 }
 
@@ -62,9 +62,9 @@ fn main() -> ExitCode {
             1
         }
     };
-    // What cannot be written cannot be told either.
+    // There is nowhere to report a write error.
     let _ = std::io::stdout().flush();
-    // Without closing anything, as if it was killed.
+    // Exit without cleanup, like a crash.
     // SAFETY: `_exit` takes any number and does not return.
     unsafe { libc::_exit(code) }
 }
@@ -95,7 +95,7 @@ fn open(request: &Request) -> Result<Box<dyn Peer>, Fault> {
     })
 }
 
-/// Has the kernel drop what it has cached of the files, after writing what was not.
+/// Syncs the files and evicts them from the page cache.
 fn drop_cached(directory: &Path) -> Result<(), Fault> {
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;

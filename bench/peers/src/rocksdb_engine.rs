@@ -45,7 +45,7 @@ impl RocksDb {
     pub fn open(directory: &Path, memory_bytes: u64) -> Result<RocksDb, Fault> {
         let half = usize::try_from(memory_bytes / 2)?;
         let name = CString::new(directory.as_os_str().as_bytes())?;
-        // SAFETY: constructors and setters take what other constructors returned, and numbers; `name` ends with a zero.
+        // SAFETY: the arguments are numbers or pointers from other constructors; `name` is NUL-terminated.
         unsafe {
             let table = rocksdb_block_based_options_create();
             rocksdb_block_based_options_set_block_cache(table, rocksdb_cache_create_lru(half));
@@ -78,7 +78,7 @@ impl RocksDb {
 
     fn write(&self, options: *const WriteOptions, key: &[u8], value: &[u8]) -> Result<(), Fault> {
         let (key_at, value_at) = (key.as_ptr().cast(), value.as_ptr().cast());
-        // SAFETY: database and options are open; key and value are memory of their lengths, and are copied.
+        // SAFETY: database and options are open; key and value are valid for their lengths, and are copied.
         checked(|fault| unsafe {
             rocksdb_put(self.db, options, key_at, key.len(), value_at, value.len(), fault)
         })
@@ -92,7 +92,7 @@ impl Peer for RocksDb {
 
     fn get(&self, key: &[u8], take: &mut dyn FnMut(Option<&[u8]>)) -> Result<(), Fault> {
         let key_at = key.as_ptr().cast();
-        // SAFETY: database and options are open; the key is memory of its length.
+        // SAFETY: database and options are open; the key is valid for its length.
         let found =
             checked(|fault| unsafe { rocksdb_get_pinned(self.db, self.reads, key_at, key.len(), fault) })?;
         if found.is_null() {
@@ -139,7 +139,7 @@ impl Peer for RocksDb {
             let mut works = false;
             for name in WORK {
                 let mut value = 0;
-                // SAFETY: the database is open, the name ends with a zero, and there is room for the value.
+                // SAFETY: the database is open, the name is NUL-terminated, and `value` is writable.
                 let code = unsafe { rocksdb_property_int(self.db, name.as_ptr(), &mut value) };
                 if code != 0 {
                     return Err(format!("it has no property {name:?}").into());
@@ -167,25 +167,25 @@ impl Peer for RocksDb {
     }
 }
 
-/// Calls what may set a fault.
+/// Calls a function that has an error out-parameter.
 fn checked<T>(call: impl FnOnce(*mut *mut c_char) -> T) -> Result<T, Fault> {
     let mut fault: *mut c_char = ptr::null_mut();
     let value = call(&mut fault);
     if fault.is_null() {
         return Ok(value);
     }
-    // SAFETY: a fault that was set ends with a zero.
+    // SAFETY: a non-null error string is NUL-terminated.
     let text = unsafe { CStr::from_ptr(fault) }.to_string_lossy().into_owned();
     // SAFETY: it is ours to free, once.
     unsafe { rocksdb_free(fault.cast()) };
     Err(text.into())
 }
 
-/// Memory of RocksDB.
+/// Borrows memory owned by RocksDB.
 ///
 /// # Safety
-/// There are so many bytes at `at`, and they stay while the slice is used.
+/// `at` must be valid for `bytes` bytes while the slice is in use.
 unsafe fn memory<'a>(at: *const c_char, bytes: usize) -> &'a [u8] {
-    // SAFETY: as the caller says.
+    // SAFETY: guaranteed by the caller.
     unsafe { slice::from_raw_parts(at.cast(), bytes) }
 }

@@ -1,11 +1,11 @@
-//! What is used of RocksDB's C API (`rocksdb/c.h` of Debian's librocksdb-dev), declared by hand.
+//! Declarations of the parts of RocksDB's C API in use (`rocksdb/c.h` in Debian's librocksdb-dev).
 
 use std::ffi::{c_char, c_double, c_int, c_uchar, c_void};
 
 macro_rules! opaque {
     ($($name:ident),*) => {
         $(
-            /// Known to RocksDB only.
+            /// An opaque RocksDB type.
             #[repr(C)]
             pub struct $name([u8; 0]);
         )*

@@ -1,4 +1,4 @@
-//! The steps of the bench on an engine whose calls block: a thread for each writer and reader.
+//! Benchmark steps for blocking engines, with one thread per writer and reader.
 
 use crate::steps::{self, Data, Io, Outcome, Picker, Random, Request, Step, Tally};
 use crate::{Fault, Peer};
@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 /// Items that are loaded in one batch.
 const BATCH_BYTES: usize = 4 << 20;
-/// Writers and readers beside background work, as many as our own engine is given.
+/// Writers and readers during compaction; the same as for our engine.
 const MERGE_WRITERS: u64 = 2;
 const MERGE_READERS: u64 = 2;
 
-/// Performs a step and notes what came of it.
+/// Runs a step and records its outcome.
 pub fn perform(peer: &dyn Peer, request: &Request, outcome: &mut Outcome) -> Result<(), Fault> {
     if let Step::Get { warm, .. } = request.step {
         for number in 0..warm {
@@ -20,7 +20,7 @@ pub fn perform(peer: &dyn Peer, request: &Request, outcome: &mut Outcome) -> Res
         }
     }
     if let Step::Put { .. } = request.step {
-        // What an earlier step left to be merged is not this one's to pay.
+        // Do not charge this step for compaction left by an earlier one.
         peer.settle()?;
     }
     let before = Io::now();
@@ -74,7 +74,7 @@ fn load(peer: &dyn Peer, data: Data, outcome: &mut Outcome) -> Result<(), Fault>
     Ok(())
 }
 
-/// Puts and gets without background work, and then while it goes on, if there is any.
+/// Measures puts and gets without compaction, then during it if the engine compacts.
 fn merge(peer: &dyn Peer, request: &Request, seconds: f64, outcome: &mut Outcome) -> Result<(), Fault> {
     let (idle, took) = mixed(peer, request, &Span::of(seconds));
     let (puts, gets) = Tally::summaries(idle, took)?;
@@ -109,7 +109,7 @@ fn mixed(peer: &dyn Peer, request: &Request, span: &Span) -> (Vec<Tally>, Durati
     together(writers.chain(readers))
 }
 
-/// A time in which something goes on.
+/// A measurement period.
 struct Span {
     start: Instant,
     lasts: Duration,
@@ -117,7 +117,7 @@ struct Span {
 }
 
 impl Span {
-    /// One that begins now.
+    /// A period that starts now.
     fn of(seconds: f64) -> Span {
         let lasts = Duration::from_secs_f64(seconds);
         Span { start: Instant::now(), lasts, is_stopped: AtomicBool::new(false) }
@@ -181,7 +181,7 @@ fn reader<'a>(
     }
 }
 
-/// Runs all at the same time; yields what they have counted, and how long that took.
+/// Runs the workers concurrently. Returns their statistics and the elapsed time.
 fn together<W: FnOnce() -> Tally + Send>(work: impl Iterator<Item = W>) -> (Vec<Tally>, Duration) {
     let start = Instant::now();
     let tallies = thread::scope(|scope| {

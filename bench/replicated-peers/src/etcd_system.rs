@@ -1,7 +1,6 @@
-//! etcd: three members. Puts go to the member that leads, all over one HTTP/2 connection.
+//! etcd with three members. All puts go to the leader over one HTTP/2 connection.
 //!
-//! A member's log is flushed before its answer counts; that is etcd's default and is not changed. Its clients
-//! speak without TLS, and so do its members.
+//! Members sync their WAL before acknowledging, which is etcd's default. Neither clients nor peers use TLS.
 
 use crate::process::{self, HOST, Process};
 use crate::{Fault, Peer, Put};
@@ -10,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 const MEMBERS: usize = 3;
-/// Every version of every item stays until somebody compacts; the usual 2 GiB would end a long run.
+/// All revisions are kept until compaction, so a long run would exceed the default 2 GiB.
 const QUOTA_BYTES: u64 = 8 << 30;
 
 pub struct Etcd {
@@ -71,7 +70,7 @@ fn name(member: usize) -> String {
     format!("member-{member}")
 }
 
-/// A client of the member that leads; all members must know it.
+/// Connects to the leader, which all members must know.
 async fn leader(endpoints: &[String]) -> Result<Client, Fault> {
     let mut leader = None;
     for endpoint in endpoints {

@@ -1,4 +1,4 @@
-//! An etcd member that runs already, as the target of a load. Each thread has one HTTP/2 connection.
+//! An existing etcd member as a load target. Each thread has one HTTP/2 connection.
 
 use crate::records::{self, Records};
 use etcd_client::{Client, Compare, CompareOp, Error, GetOptions, KvClient, Txn, TxnOp, TxnOpResponse};
@@ -32,7 +32,7 @@ impl Target for Etcd {
 
     async fn connect(&self, dataset: &Dataset, _: Share) -> Result<EtcdSession, Fault> {
         let mut client = Client::connect([&self.endpoint], None).await.map_err(|error| fault(&error))?;
-        // Without a question nobody knows whether a server is there.
+        // Only a request shows whether the server is reachable.
         client.status().await.map_err(|error| fault(&error))?;
         Ok(EtcdSession { client: client.kv_client(), records: Records::new(dataset) })
     }
@@ -76,16 +76,16 @@ impl Session for EtcdSession {
         carried_out.map_err(|error| fault(&error))?
     }
 
-    /// The connection ends with the last client of it.
+    /// The connection closes when its last client is dropped.
     async fn close(&self) {}
 }
 
-/// An answer, and what it means that items are missing from it.
+/// A response, and the result of checking it for missing items.
 type Answered = Result<Result<(), Fault>, Error>;
 
 impl EtcdSession {
     async fn get(&self, item: u64, is_consistent: bool) -> Answered {
-        // Any member may answer those from what it has.
+        // Any member can serve these from local state.
         let options = (!is_consistent).then(|| GetOptions::new().with_serializable());
         let found = self.client.clone().get(self.records.key(item), options).await?;
         Ok(if found.kvs().is_empty() { self.records.missing(item) } else { Ok(()) })
@@ -97,7 +97,7 @@ impl EtcdSession {
         Ok(Ok(()))
     }
 
-    /// A value is changed as a whole: it is read, and written if nobody else has written it meanwhile.
+    /// Values cannot be patched, so this is a read and a compare-and-swap.
     async fn update(&self, item: u64, version: u32) -> Answered {
         let (mut client, key) = (self.client.clone(), self.records.key(item));
         loop {
@@ -111,7 +111,7 @@ impl EtcdSession {
         }
     }
 
-    /// Reads a range; yields how many items it has.
+    /// Reads a range and returns its item count.
     async fn range(&self, from: Vec<u8>, end: Vec<u8>, items_max: u32) -> Result<usize, Error> {
         let options = GetOptions::new().with_range(end).with_limit(i64::from(items_max));
         Ok(self.client.clone().get(from, Some(options)).await?.kvs().len())
@@ -132,7 +132,7 @@ fn fault(error: &Error) -> Fault {
         Error::GRpcStatus(status) => {
             let code = format!("{:?}", status.code());
             let kind = match &*code {
-                // These are made by the client, too, when it hears nothing.
+                // The client also generates these when it gets no response.
                 "Unavailable" | "DeadlineExceeded" | "Cancelled" | "Unknown" => FaultKind::Unanswered,
                 // The request is too large, or not allowed.
                 "InvalidArgument" | "PermissionDenied" => FaultKind::Final,

@@ -1,7 +1,6 @@
-//! A Redis server that runs already, as the target of a load. Each thread has one connection, on which requests follow
-//! each other without waiting.
+//! An existing Redis server as a load target. Each thread has one pipelined connection.
 //!
-//! How durable a put is depends on the server's settings, which [`Redis::about`] tells.
+//! Durability depends on the server's settings, which [`Redis::about`] reports.
 
 use crate::records::{self, Records};
 use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Share, Target};
@@ -11,7 +10,7 @@ use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, IntoConnectionIn
 use std::collections::HashMap;
 use tokio::sync::Mutex;
 
-/// Changes the beginning of a value that is there; `SETRANGE` alone would make it.
+/// Overwrites the start of an existing value; `SETRANGE` alone would create it.
 const UPDATE: &str = "if redis.call('EXISTS', KEYS[1]) == 0 then return 0 end \
                       redis.call('SETRANGE', KEYS[1], 0, ARGV[1]) return 1";
 
@@ -24,7 +23,7 @@ impl Redis {
         Ok(Redis(Client::open(info.set_tcp_settings(TcpSettings::default().set_nodelay(true)))?))
     }
 
-    /// Its version, and when it flushes.
+    /// The version and fsync policy.
     pub async fn about(&self) -> Result<Vec<String>, crate::Fault> {
         let mut connection = self.connection().await?;
         let info: redis::InfoDict = cmd("INFO").arg("server").query_async(&mut connection).await?;
@@ -32,7 +31,7 @@ impl Redis {
         let mut about = vec![format!("Redis {}", version.unwrap_or_default())];
         for setting in ["appendonly", "appendfsync"] {
             let mut ask = cmd("CONFIG");
-            // Servers of others may keep it for themselves.
+            // Managed servers may hide their configuration.
             let told = ask.arg("GET").arg(setting).query_async::<HashMap<String, String>>(&mut connection);
             let told = told.await.unwrap_or_default();
             about.extend(told.iter().map(|(name, value)| format!("{name} {value}")));
@@ -41,7 +40,7 @@ impl Redis {
     }
 
     async fn connection(&self) -> Result<MultiplexedConnection, RedisError> {
-        // The load itself gives up what takes too long.
+        // The load generator enforces timeouts itself.
         let config = AsyncConnectionConfig::new().set_response_timeout(None);
         self.0.get_multiplexed_async_connection_with_config(&config).await
     }
@@ -66,7 +65,7 @@ impl Target for Redis {
 
 pub struct RedisSession {
     redis: Redis,
-    /// Nothing after it was lost; the next request makes a new one.
+    /// `None` after a disconnect; the next request reconnects.
     connection: Mutex<Option<MultiplexedConnection>>,
     records: Records,
 }
@@ -97,7 +96,7 @@ impl Session for RedisSession {
                 let missing = items.iter().zip(&found).filter(|(_, value)| value.is_none());
                 missing.map(|(item, _)| self.records.missing(*item)).collect()
             }
-            // All keys of an MSET are set at once.
+            // MSET is atomic.
             Operation::BatchPut { ref items, version, bytes }
             | Operation::Transaction { ref items, version, bytes } => {
                 let mut put = cmd("MSET");
@@ -157,7 +156,7 @@ fn fault(error: &RedisError) -> Fault {
     let code = error.code().unwrap_or_else(|| error.category()).to_owned();
     let kind = match &*code {
         _ if error.is_io_error() => FaultKind::Unanswered,
-        // Without a password, or without the right.
+        // Missing password or permission.
         "NOAUTH" | "NOPERM" => FaultKind::Final,
         _ => FaultKind::Refused,
     };

@@ -1,13 +1,12 @@
-//! The systems that the bench compares three copies with: one of them in each process.
+//! Runs the peer systems of the replicated benchmark, one per process.
 //!
-//! `evenkeel-bench-replicated-peers SYSTEM DIRECTORY` starts etcd, redis or postgresql in the directory, puts every
-//! item once, and then measures what `evenkeel bench replicated` asks for on standard input, a line of JSON each,
-//! until that ends. What is said is described in `exchange`. Items, load and counts come from `evenkeel_load`,
-//! so that all systems are given the same bytes and are measured in the same way.
+//! `evenkeel-bench-replicated-peers SYSTEM DIRECTORY` starts etcd, redis or postgresql in the directory and preloads
+//! it. It then serves JSON-line requests from `evenkeel bench replicated` on stdin until EOF (see `exchange`). Items,
+//! load and statistics come from `evenkeel_load`, so all systems get the same bytes and are measured the same way.
 //!
-//! `evenkeel-bench-replicated-peers load SCHEME HOST:PORT` puts a load on a Redis or etcd that runs already, for
-//! `evenkeel bench run`: the plan is read from standard input, and what has ended goes to standard output
-//! (`evenkeel_load::serve`). With `about` instead of `load` it prints what the system says about itself.
+//! `evenkeel-bench-replicated-peers load SCHEME HOST:PORT` drives an existing Redis or etcd for `evenkeel bench run`.
+//! It reads the plan from stdin and writes results to stdout (`evenkeel_load::serve`). With `about` instead of `load`,
+//! it describes the server.
 
 mod etcd_system;
 mod load_etcd;
@@ -31,19 +30,19 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tally::Measured;
 
-/// Why something failed, in the system's own words.
+/// A peer system's error.
 pub type Fault = Box<dyn Error + Send + Sync>;
 
-/// Puts that are in flight while all items are put for the first time.
+/// Preload concurrency.
 const FILLERS: u32 = 64;
-/// How much longer than asked for a phase may take. Without a majority or a standby some puts are never answered.
+/// How long a phase may overrun. Without a quorum or a standby, some puts never complete.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
-/// How long a system that runs already may take to say something about itself.
+/// Timeout of `about`.
 const TOLD_WITHIN: Duration = Duration::from_secs(5);
 
-/// What the bench asks of a system. Its processes end when it is dropped.
+/// A system under test. Dropping it stops its processes.
 trait Peer: Sized {
-    /// What one of the puts in flight uses.
+    /// One worker's connection.
     type Connection: Put + 'static;
 
     /// Starts it; it is ready for puts on return.
@@ -52,13 +51,13 @@ trait Peer: Sized {
     /// Its version and the settings that matter.
     fn about(&self) -> String;
 
-    /// So many connections, ready for puts.
+    /// Opens connections that are ready for puts.
     async fn connect(&self, connections: u32) -> Result<Vec<Self::Connection>, Fault>;
 }
 
 /// A connection to a system.
 trait Put {
-    /// Puts an item; all copies that the system was set up for are durable on return.
+    /// Puts an item. On return it is durable on all required replicas.
     async fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Fault>;
 }
 
@@ -88,7 +87,7 @@ fn run() -> Result<(), Fault> {
     }
 }
 
-/// Does something with a system that runs already.
+/// Runs `load` or `about` against an existing server.
 fn ask(task: &str, scheme: &str, address: &str) -> Result<(), Fault> {
     match (task, scheme) {
         ("load", "redis") => evenkeel_load::serve(&Redis::new(address)?)?,
@@ -100,7 +99,7 @@ fn ask(task: &str, scheme: &str, address: &str) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Prints what a system says about itself.
+/// Prints a server's description.
 fn tell(about: impl Future<Output = Result<Vec<String>, Fault>>) -> Result<(), Fault> {
     let told = load::runtime()?.block_on(async { tokio::time::timeout(TOLD_WITHIN, about).await });
     told??.iter().for_each(|fact| println!("{fact}"));
@@ -122,7 +121,7 @@ fn serve<P: Peer>(directory: &Path) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Measures puts. The runtime is of this phase alone, so that no connection of an earlier one stays.
+/// Measures puts on a fresh runtime, so that no connection survives from an earlier phase.
 fn measure<P: Peer>(peer: &P, in_flight: u32, lasting: Lasting) -> Result<Measured, Fault> {
     let within = match lasting {
         Lasting::Time(lasts) => lasts + STUCK_AFTER,

@@ -1,8 +1,8 @@
-//! PostgreSQL: a primary with one synchronous streaming standby. A put is an upsert by primary key, a transaction of
-//! its own, with a statement that was prepared once for each connection.
+//! PostgreSQL: a primary with one synchronous streaming standby. Each put is an upsert by primary key in its own
+//! transaction, prepared once per connection.
 //!
-//! `synchronous_commit = on` waits until the standby has flushed the commit. A server refuses to run as root: there,
-//! the directory is given to `postgres`, or else to `nobody`, and everything runs as that user.
+//! `synchronous_commit = on` waits until the standby has flushed the commit. PostgreSQL does not run as root, so under
+//! root the directory and processes belong to `postgres`, or failing that `nobody`.
 
 use crate::process::{self, HOST, Process};
 use crate::{Fault, Peer, Put};
@@ -14,9 +14,9 @@ use std::process::Command;
 use tokio_postgres::{Client, NoTls, Statement};
 
 const PACKAGE: &str = "postgresql";
-/// Where Debian has the programs of each version.
+/// Debian's directory of per-version binaries.
 const VERSIONS: &str = "/usr/lib/postgresql";
-/// More than puts in flight, by what replication and administration take.
+/// The put concurrency, plus connections for replication and administration.
 const CONNECTIONS_MAX: u32 = 300;
 const OWNER: &str = "evenkeel";
 const TABLE: &str = "CREATE TABLE items (key bytea PRIMARY KEY, value bytea NOT NULL)";
@@ -29,7 +29,7 @@ pub struct Postgresql {
     _servers: Vec<Process>,
 }
 
-/// One of the puts in flight.
+/// One worker's connection.
 pub struct Connection {
     client: Client,
     put: Statement,
@@ -85,7 +85,7 @@ async fn connect(port: u16) -> Result<Client, Fault> {
     let mut config = tokio_postgres::Config::new();
     let (client, connection) =
         config.host(HOST).port(port).user(OWNER).dbname("postgres").connect(NoTls).await?;
-    // What goes wrong with it, the client is told.
+    // Connection errors surface through the client.
     tokio::spawn(async { drop(connection.await) });
     Ok(client)
 }
@@ -97,7 +97,7 @@ impl Put for Connection {
     }
 }
 
-/// The programs of one version, and whom they run as.
+/// The binaries of one version, and the user that runs them.
 struct Programs {
     place: PathBuf,
     account: Option<Account>,
@@ -110,10 +110,10 @@ struct Account {
 }
 
 impl Programs {
-    /// Those in the search path, or else of the newest version; gives the directory to whom they run as.
+    /// Finds the binaries on `PATH`, or else the newest version, and chowns the directory to their user.
     fn find(directory: &Path) -> Result<Programs, Fault> {
         let initdb = process::find("initdb", installed(Path::new(VERSIONS)), PACKAGE)?;
-        // Only the real place has them all.
+        // Only the symlink target's directory has all the binaries.
         let place = fs::canonicalize(initdb)?.parent().ok_or("initdb is in no directory")?.to_owned();
         let account = Account::unprivileged()?;
         if let Some(Account { user, group }) = account {
@@ -144,12 +144,12 @@ impl Programs {
         for setting in settings {
             command.args(["-c", setting]);
         }
-        // Ends at once, but with its children, and leaves no shared memory.
+        // Immediate shutdown, which still stops child processes and frees shared memory.
         Process::start(name, directory, &mut command, libc::SIGQUIT)
     }
 }
 
-/// Where the programs of installed versions are, newest first.
+/// Binary directories of the installed versions, newest first.
 fn installed(versions: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(versions).into_iter().flatten().flatten();
     let mut numbers: Vec<u32> =
@@ -159,7 +159,7 @@ fn installed(versions: &Path) -> Vec<PathBuf> {
 }
 
 impl Account {
-    /// Whom to run as instead of root; nothing if this is not root.
+    /// The account to use instead of root; `None` if not running as root.
     fn unprivileged() -> Result<Option<Account>, Fault> {
         // SAFETY: the call has no arguments and cannot fail.
         if unsafe { libc::geteuid() } != 0 {

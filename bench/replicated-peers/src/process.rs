@@ -1,4 +1,4 @@
-//! The processes of a system: found, started, watched until the system is ready, and ended.
+//! Finds, starts, awaits and stops a peer system's processes.
 
 use crate::Fault;
 use std::env;
@@ -11,15 +11,15 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Where all of them listen.
+/// The listen address.
 pub const HOST: &str = "127.0.0.1";
-/// How long a system may take until it is ready.
+/// Startup timeout.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// How long a process may take to end before it is killed.
+/// Shutdown grace period before a process is killed.
 const END_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
-/// A process that ends with this one, or when it is dropped.
+/// A child process that stops on drop or when its parent exits.
 pub struct Process {
     name: String,
     child: Child,
@@ -28,7 +28,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts it; what it says goes to a file of its name in the directory. The signal is what ends it.
+    /// Starts the process, logging to a file named after it in `directory`. `signal` is used to stop it.
     pub fn start(name: &str, directory: &Path, command: &mut Command, signal: i32) -> Result<Process, Fault> {
         let log = directory.join(format!("{name}.log"));
         let output = File::create(&log)?;
@@ -46,7 +46,7 @@ impl Process {
         Ok(Process { name: name.to_owned(), child, log, signal })
     }
 
-    /// Whether it still runs; if not, with what last words it ended.
+    /// Fails with the end of the log if the process has exited.
     fn check(&mut self) -> Result<(), Fault> {
         let Some(status) = self.child.try_wait()? else { return Ok(()) };
         let said = fs::read(&self.log)?;
@@ -68,7 +68,7 @@ impl Drop for Process {
                 _ => return,
             }
         }
-        // It has been told; one that cannot even be killed is told nothing more.
+        // If even the kill fails, nothing more can be done.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -78,7 +78,7 @@ fn last_line(text: &str) -> &str {
     text.trim_end().lines().next_back().unwrap_or("no output")
 }
 
-/// Looks again and again until there is an answer, as long as all processes run.
+/// Polls until the probe succeeds, as long as all processes are running.
 pub async fn until_ready<T>(
     processes: &mut [Process],
     mut look: impl AsyncFnMut() -> Result<T, Fault>,
@@ -98,7 +98,7 @@ pub async fn until_ready<T>(
     }
 }
 
-/// Runs a program to its end.
+/// Runs a command to completion.
 pub fn run(command: &mut Command) -> Result<(), Fault> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.stdin(Stdio::null()).output().map_err(|error| format!("{program}: {error}"))?;
@@ -119,7 +119,7 @@ pub fn find(program: &str, others: Vec<PathBuf>, package: &str) -> Result<PathBu
     })
 }
 
-/// Ports that nobody uses.
+/// Finds unused ports.
 pub fn free_ports<const PORTS: usize>() -> io::Result<[u16; PORTS]> {
     let mut ports = [0; PORTS];
     // All are held until all are known, so that none is given twice.

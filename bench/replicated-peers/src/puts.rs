@@ -1,10 +1,10 @@
-//! The puts in flight, each with a connection of its own: the items of the bench, one version after the other.
+//! Put workers, each with its own connection, that write successive versions of the items.
 
 use crate::Put;
 use crate::load::{Outcome, Slot};
 use crate::plain::{self, Numbers, Template};
 
-/// One of the puts in flight.
+/// A put worker.
 pub struct Puts<C> {
     connection: C,
     numbers: Numbers,
@@ -13,7 +13,7 @@ pub struct Puts<C> {
     value: Template,
 }
 
-/// One for each connection; together they put all items, and none of them twice at a time.
+/// Creates one worker per connection. They cover all items without overlap.
 pub fn of<C: Put>(connections: Vec<C>) -> Vec<Puts<C>> {
     let slots = u32::try_from(connections.len()).expect("so many connections were asked for by a u32");
     let with = |(slot, connection)| Puts {
@@ -49,7 +49,7 @@ mod tests {
 
     type Stored = Rc<RefCell<HashMap<Vec<u8>, Vec<u8>>>>;
 
-    /// Remembers so many items, and then fails.
+    /// Stores a given number of items, then fails.
     struct Remembers(Stored, u32);
 
     impl Put for Remembers {

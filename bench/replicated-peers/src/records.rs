@@ -1,7 +1,7 @@
-//! The items of a load for systems that keep bytes under keys.
+//! Item encoding for plain key-value stores.
 //!
-//! A key is `TABLE:PARTITION:PLACE`, with the numbers in ten digits, so that items of one partition key follow each
-//! other. A value is the version in ten digits, and the letters of the item.
+//! A key is `TABLE:PARTITION:PLACE` with ten-digit numbers, so items of one partition key are adjacent. A value is the
+//! ten-digit version followed by padding.
 
 use crate::items::{self, PARTITION_MARK, SORT_MARK, Template, Templates, VERSION_MARK};
 use evenkeel_load::{Dataset, Fault, FaultKind, Operation};
@@ -25,14 +25,14 @@ impl Records {
         self.key.filled(self.dataset.place(item), 0)
     }
 
-    /// The least key behind those of all items with the partition key of this one.
+    /// The exclusive upper bound of this item's partition key.
     pub fn behind_partition(&self, item: u64) -> Vec<u8> {
         let (partition, _) = self.dataset.place(item);
         // The character that follows the colon.
         format!("{}:{};", self.dataset.table, items::digits(partition)).into_bytes()
     }
 
-    /// The least key behind those of all items.
+    /// The exclusive upper bound of all keys.
     pub fn behind_all(&self) -> Vec<u8> {
         format!("{};", self.dataset.table).into_bytes()
     }
@@ -41,13 +41,13 @@ impl Records {
         self.value.of(bytes).filled(self.dataset.place(item), version)
     }
 
-    /// What it means that an item is not there.
+    /// Classifies a missing item.
     pub fn missing(&self, item: u64) -> Result<(), Fault> {
         items::missing(&self.dataset, item)
     }
 }
 
-/// The text of a version, with which a value begins.
+/// The version prefix of a value.
 pub fn version(version: u32) -> String {
     items::digits(u64::from(version))
 }
@@ -58,7 +58,7 @@ pub fn changed(value: &[u8], to: u32) -> Vec<u8> {
     [version.as_bytes(), value.get(version.len()..).unwrap_or_default()].concat()
 }
 
-/// The answer to operations that a system does not have.
+/// The error for an unsupported operation.
 pub fn not_supported(operation: &Operation) -> Fault {
     let message = format!("this system has no {}", operation.kind());
     Fault { kind: FaultKind::Refused, code: "not supported".to_owned(), message }

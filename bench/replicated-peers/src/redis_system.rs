@@ -1,7 +1,7 @@
-//! Redis: a primary with one replica. Each put is a SET followed by a WAIT for the replica, sent together.
+//! Redis: a primary with one replica. Each put is a pipelined SET and WAIT.
 //!
-//! WAIT is about what its connection has written, and holds that connection up, so each of the puts in flight has one
-//! of its own. Both append to their file and flush it before they answer (`appendfsync always`).
+//! WAIT covers only its own connection's writes and blocks that connection, so each worker has its own. Both servers
+//! sync their AOF before responding (`appendfsync always`).
 
 use crate::process::{self, HOST, Process};
 use crate::{Fault, Peer, Put};
@@ -22,7 +22,7 @@ pub struct Redis {
     _processes: Vec<Process>,
 }
 
-/// One of the puts in flight.
+/// One worker's connection.
 pub struct Connection(MultiplexedConnection);
 
 impl Peer for Redis {
@@ -75,7 +75,7 @@ impl Peer for Redis {
 async fn connect(port: u16) -> Result<Connection, Fault> {
     let info = ConnectionAddr::Tcp(HOST.to_owned(), port).into_connection_info()?;
     let client = Client::open(info.set_tcp_settings(TcpSettings::default().set_nodelay(true)))?;
-    // The answer to WAIT comes when that is over.
+    // WAIT may not respond until its own timeout.
     let config = AsyncConnectionConfig::new().set_response_timeout(Some(2 * WAIT));
     Ok(Connection(client.get_multiplexed_async_connection_with_config(&config).await?))
 }

@@ -21,7 +21,7 @@ pub fn document(title: &str, body: &str) -> String {
     )
 }
 
-/// Text as it stands in a page.
+/// Escapes text for HTML.
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

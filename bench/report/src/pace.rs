@@ -1,20 +1,19 @@
-//! The pace of operations over time: how many succeeded in each interval, the slowest of them, and
-//! the longest time without any.
+//! Throughput and maximum latency per interval, and the longest gap between successes.
 //!
-//! Times are counted from the beginning of the observed period.
+//! Times are relative to the start of the observed period.
 
 use std::time::Duration;
 
-/// A success: when it ended, and how long it took.
+/// A successful operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Success {
-    /// When.
+    /// Completion time.
     pub at: Duration,
-    /// From its beginning to its end.
+    /// Latency.
     pub took: Duration,
 }
 
-/// A time without a success.
+/// A period without a success.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Gap {
     /// When it began.
@@ -23,7 +22,7 @@ pub struct Gap {
     pub lasted: Duration,
 }
 
-/// The longest time without a success up to `end`; `successes` by time.
+/// The longest gap between successes up to `end`. `successes` must be sorted.
 pub fn longest_gap(successes: impl Iterator<Item = Duration>, end: Duration) -> Gap {
     let mut last = Duration::ZERO;
     let mut longest = Gap { from: last, lasted: Duration::ZERO };
@@ -37,13 +36,12 @@ pub fn longest_gap(successes: impl Iterator<Item = Duration>, end: Duration) -> 
     longest
 }
 
-/// Steps to be drawn: for each interval the rate of successes, and how many milliseconds the
-/// slowest one took.
+/// Step plots of throughput and maximum latency per interval.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Steps {
-    /// Seconds, and successes a second.
+    /// Time in seconds, and successes per second.
     pub rates: Vec<(f64, f64)>,
-    /// Seconds, and milliseconds.
+    /// Time in seconds, and latency in milliseconds.
     pub slowest: Vec<(f64, f64)>,
 }
 

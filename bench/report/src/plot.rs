@@ -1,6 +1,4 @@
-//! Plots as SVG: series over time, distributions, and groups of bars.
-//!
-//! It draws numbers and labels, and does not know what they mean.
+//! Generic SVG plots: time series, distributions and grouped bars.
 
 use crate::figure;
 use plotters::coord::Shift;
@@ -16,21 +14,20 @@ pub struct PlotError(String);
 
 const FONT: &str = "sans-serif";
 const TIMELINE_PIXELS: (u32, u32) = (1000, 420);
-/// Height of each of several timelines below each other.
+/// Height of each stacked timeline.
 const PANEL_HEIGHT: u32 = 240;
-/// One group of bars; groups stand side by side, this many in a row.
+/// Size of a bar group, and groups per row.
 const GROUP_PIXELS: (u32, u32) = (300, 200);
 const GROUPS_IN_ROW: usize = 4;
 const TITLE_PIXELS: u32 = 30;
-/// Height of a line in the list of the spans' names, and how many names stand in a line.
+/// Line height of the span legend, and labels per line.
 const LEGEND_LINE_PIXELS: u32 = 20;
 const LEGEND_COLUMNS: usize = 4;
-/// A span is at least as wide as this share of the whole, so that it can be seen.
+/// Minimum span width as a fraction of the plot, to keep spans visible.
 const SPAN_SHARE_MIN: f64 = 1.0 / 400.0;
-/// Height of the names below bars, as a part of the highest bar's.
+/// Height of the bar labels, relative to the tallest bar.
 const LABEL_SHARE: f64 = 0.15;
-/// Colours that people who cannot distinguish red and green can tell apart (Okabe and Ito's
-/// palette, without its yellow).
+/// The colour-blind-safe Okabe-Ito palette, without yellow.
 const COLOURS: [RGBColor; 7] = [
     RGBColor(0, 114, 178),
     RGBColor(230, 159, 0),
@@ -59,23 +56,23 @@ const SPAN_COLOURS: [RGBColor; 11] = [
 /// A line of a timeline.
 #[derive(Clone, Debug)]
 pub struct Series {
-    /// What it shows.
+    /// The legend label.
     pub name: String,
-    /// Seconds and values, in order of time. In a [`distribution`] parts of all operations take the place of seconds.
+    /// Seconds and values, sorted by time. A [`distribution`] has quantiles instead of seconds.
     pub points: Vec<(f64, f64)>,
 }
 
-/// How values are turned into heights.
+/// The y-axis scale.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scale {
-    /// Equal heights are equal differences, from 0 on.
+    /// Linear, starting at 0.
     Linear,
-    /// Equal heights are equal factors, for values that differ a lot. Values of 0 are left out.
+    /// Logarithmic. Zero values are omitted.
     Logarithmic,
 }
 
 impl Scale {
-    /// Points with heights in place of their values.
+    /// Maps values to y coordinates.
     fn place(self, points: &[(f64, f64)]) -> Vec<(f64, f64)> {
         match self {
             Scale::Linear => points.to_vec(),
@@ -86,7 +83,7 @@ impl Scale {
         }
     }
 
-    /// From which height to which the picture goes.
+    /// The y-axis range.
     fn range(self, lines: &[Vec<(f64, f64)>]) -> Range<f64> {
         let heights = || lines.iter().flatten().map(|point| point.1);
         match self {
@@ -99,43 +96,42 @@ impl Scale {
     }
 }
 
-/// A moment of a timeline at which something happened.
+/// An event marker on a timeline.
 #[derive(Clone, Debug)]
 pub struct Mark {
     /// When, in seconds.
     pub at_seconds: f64,
-    /// What.
+    /// The marker's label.
     pub label: String,
 }
 
-/// Something that goes on for a while, drawn behind timelines. Spans with the same name have the
-/// same colour.
+/// A shaded period behind timelines. Spans with the same label share a colour.
 #[derive(Clone, Debug)]
 pub struct Span {
-    /// From when, in seconds.
+    /// Start time.
     pub from_seconds: f64,
-    /// Until when.
+    /// End time.
     pub until_seconds: f64,
-    /// What.
+    /// The legend label.
     pub label: String,
 }
 
 /// A timeline.
 #[derive(Clone, Debug)]
 pub struct Timeline<'a> {
-    /// Above it.
+    /// The title.
     pub title: &'a str,
-    /// What the values are, with their unit.
+    /// The y-axis label, with its unit.
     pub unit: &'a str,
-    /// How high they are drawn.
+    /// The y-axis scale.
     pub scale: Scale,
     /// The lines.
     pub series: &'a [Series],
-    /// Moments, as vertical lines.
+    /// Events, drawn as vertical lines.
     pub marks: &'a [Mark],
 }
 
-/// Some bars that are compared with each other.
+/// A group of bars.
 #[derive(Clone, Debug)]
 pub struct Bars {
     /// What is compared, with its unit.
@@ -144,11 +140,11 @@ pub struct Bars {
     pub values: Vec<(String, f64)>,
 }
 
-/// What goes from left to right.
+/// The x-axis.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Across {
     Seconds,
-    /// Nines: 2 is the 99th percentile. So there is as much room for the slowest thousandth as for the slowest hundredth.
+    /// Percentiles in nines (2 is p99), so that each further nine gets equal width.
     Nines,
 }
 
@@ -160,8 +156,7 @@ pub fn timeline(file: &Path, timeline: &Timeline<'_>) -> Result<(), PlotError> {
     write(file, &svg(TIMELINE_PIXELS, |area| draw_timeline(area, timeline, &[], Across::Seconds))?)
 }
 
-/// Draws timelines of the same period below each other into a file, all of them in front of the
-/// same spans.
+/// Draws stacked timelines that share a period and spans into a file.
 ///
 /// # Errors
 /// The file could not be written.
@@ -187,8 +182,7 @@ pub fn timelines_svg(timelines: &[Timeline<'_>], spans: &[Span]) -> Result<Strin
     })
 }
 
-/// Draws how values are distributed, as the text of an SVG file. The points of each series are a part of all operations,
-/// less than 1, and the value that none of them exceeds.
+/// Renders a distribution as SVG. Each point is a quantile below 1 and its value.
 ///
 /// # Errors
 /// It cannot be drawn.
@@ -236,7 +230,7 @@ fn write(file: &Path, svg: &str) -> Result<(), PlotError> {
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
-/// The text of an SVG file of this size, on which something is drawn.
+/// Renders a drawing of this size as SVG.
 fn svg(size: (u32, u32), draw: impl FnOnce(&Area<'_>) -> Result<(), PlotError>) -> Result<String, PlotError> {
     let mut text = String::new();
     let area = SVGBackend::with_string(&mut text, size).into_drawing_area();
@@ -257,7 +251,7 @@ fn draw_timeline(
     let ends = lines.iter().flatten().map(|point| point.0);
     let ends = ends.chain(timeline.marks.iter().map(|mark| mark.at_seconds));
     let end = greatest(ends.chain(spans.iter().map(|span| span.until_seconds)));
-    // Labels stand at whole nines, and three of them may have become a little more.
+    // Labels are at whole nines; allow for rounding error.
     let end = if across == Across::Nines { (end - 1e-6).ceil() } else { end };
     let Range { start: bottom, end: top } = timeline.scale.range(&lines);
     let power_of_ten = |height: &f64| 10f64.powf(height.round()).to_string();
@@ -306,7 +300,7 @@ fn draw_timeline(
     Ok(())
 }
 
-/// The percentile with so many nines.
+/// Formats a number of nines as a percentile.
 fn percentile(nines: &f64) -> String {
     let nines = nines.round() as i32;
     format!("{:.*}", usize::try_from(nines - 2).unwrap_or(0), 100.0 - 10f64.powi(2 - nines))

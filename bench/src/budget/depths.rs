@@ -1,4 +1,4 @@
-//! The depths at which the same operations are asked, and what they cost there.
+//! The measured layers, and the cost of an operation at each.
 
 use crate::echo::{ANSWER_BYTES, Echo, LOOKED_UP_BYTES};
 use crate::engine::{Blocks, Data, EngineChild, EngineSettings, Latencies, Outcome, Step};
@@ -20,49 +20,49 @@ const PHASE: &str = "budget";
 const TABLE: &str = "evenkeel-budget";
 const ITEMS: u64 = 10_000;
 const ITEM_BYTES: u32 = 1024;
-/// A frame of the log with one item.
+/// A WAL frame with one item.
 const FRAME_BYTES: usize = 4 << 10;
 /// Memory of the engine: all items fit into either half of it.
 const ENGINE_BYTES: u64 = 64 << 20;
 const READ_FROM_BYTES: u64 = 64 << 20;
 const GETS_MAX: u64 = 1 << 32;
-/// How long one depth is asked before the next one has its turn.
+/// How long one layer is measured before switching to the next.
 const TURN_MAX: Duration = Duration::from_secs(1);
-/// How long a turn goes on before it counts; no longer than it counts.
+/// Warm-up per turn, capped at the measured duration.
 const WARM_UP_MAX: Duration = Duration::from_millis(300);
 const IN_FLIGHT_MAX: u32 = 1024;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What an operation costs at one depth.
+/// The cost of an operation at one layer.
 #[derive(Clone, Debug)]
 pub struct Cost {
-    /// The depth.
+    /// The layer's name.
     pub name: String,
-    /// Median latency, from the beginning of an operation to its end.
+    /// Median service time.
     pub p50_us: f64,
     /// Its 99th percentile.
     pub p99_us: f64,
     /// Its 99.9th percentile.
     pub p999_us: f64,
-    /// Processor time that the client takes for an operation.
+    /// Client CPU time per operation.
     pub client_us: Option<f64>,
-    /// The same of the servers, if they are known.
+    /// Server CPU time per operation, if known.
     pub servers_us: Option<f64>,
-    /// Whether operations came faster than they ended.
+    /// Whether arrivals outpaced completions.
     pub is_overloaded: bool,
 }
 
-/// Something that is asked from outside.
+/// A client-facing target.
 pub struct Goal {
     pub name: String,
     pub address: Address,
     pub access: AccessArguments,
-    /// Files with the ids of the processes that carry its operations out.
+    /// PID files of its server processes.
     pub servers: Vec<PathBuf>,
 }
 
 impl Goal {
-    /// The two ways to ask a cluster that this process has started.
+    /// The native and HTTP targets of a local cluster.
     pub fn of_cluster(cluster: &LocalCluster, access: &AccessArguments) -> [Goal; 2] {
         let access = AccessArguments { cluster: cluster.client_file(), ..access.clone() };
         let nodes: Vec<PathBuf> =
@@ -79,7 +79,7 @@ impl Goal {
     }
 }
 
-/// All depths, ready to be asked.
+/// All layers, ready to measure.
 pub struct Depths {
     directory: PathBuf,
     per_second: f64,
@@ -87,16 +87,16 @@ pub struct Depths {
     blocks: Blocks,
     engine: EngineChild,
     echo: Echo,
-    /// Answers what the native client asks beside a get, if another core than that of the item is asked.
+    /// Models the route lookup that accompanies a get, when another core serves it.
     look_ups: Echo,
     goals: Vec<Goal>,
 }
 
 impl Depths {
-    /// Starts what is below the goals, and puts the items everywhere.
+    /// Starts the lower layers and preloads all layers.
     ///
     /// # Errors
-    /// The first depth that cannot be measured.
+    /// If a layer cannot be measured.
     pub fn prepare(
         directory: &Path,
         goals: Vec<Goal>,
@@ -127,10 +127,10 @@ impl Depths {
         })
     }
 
-    /// A durable append of the size of one put.
+    /// A durable append the size of one put.
     ///
     /// # Errors
-    /// See [`BenchError`]; so for all depths.
+    /// See [`BenchError`], as for all layers.
     pub fn append(&self) -> Result<Cost, BenchError> {
         let log = self.directory.join("log");
         let appends = floor::measure_at(log, FRAME_BYTES, self.per_second, self.lasts, None)?;
@@ -165,8 +165,7 @@ impl Depths {
         }
     }
 
-    /// What is asked over the network: the echoes, and the goals. They take turns, so that a slow moment of the machine meets
-    /// all of them.
+    /// Measures the echoes and client-facing targets, interleaved so that machine noise affects all alike.
     pub fn asked(&self, kind: Kind) -> Result<(Vec<Cost>, Vec<Cost>), BenchError> {
         let echo = self.echo.target();
         // As for a get of the native client whose core serves no metadata.
@@ -205,7 +204,7 @@ impl Depths {
     }
 }
 
-/// Carries out a plan, and tells what has ended.
+/// Executes a plan and reports its intervals.
 type Load<'a> = Box<dyn Fn(&Plan, &mut dyn FnMut(Interval)) -> Result<(), BenchError> + 'a>;
 
 fn echoes(target: &impl Target) -> Load<'_> {
@@ -214,13 +213,13 @@ fn echoes(target: &impl Target) -> Load<'_> {
     })
 }
 
-/// A depth that is asked over the network, and the sum of its turns.
+/// A network layer and its accumulated results.
 struct Asked<'a> {
     name: &'a str,
     servers: &'a [PathBuf],
     load: Load<'a>,
     measured: Interval,
-    /// All operations, those of warm-ups too, and the processor time that the servers have taken for them.
+    /// All operations including warm-ups, and the server CPU time they used.
     ended: u64,
     servers_time: Option<Duration>,
 }
@@ -258,7 +257,7 @@ impl<'a> Asked<'a> {
 }
 
 impl Cost {
-    /// What costs no processor time that is counted.
+    /// A layer whose CPU time is not measured.
     fn below(name: &str, p50_us: f64, p99_us: f64, p999_us: f64) -> Cost {
         let (client_us, servers_us, is_overloaded) = (None, None, false);
         Cost { name: name.to_owned(), p50_us, p99_us, p999_us, client_us, servers_us, is_overloaded }
@@ -280,7 +279,7 @@ fn ask(goal: &Goal, plan: &Plan, watch: &mut dyn FnMut(Interval)) -> Result<(), 
     measure(&goal.address, &goal.access, plan, &AtomicBool::new(false), watch)
 }
 
-/// A budget of operations that fail would be wrong.
+/// Failed operations would invalidate the breakdown.
 fn check(measured: &Interval) -> Result<(), BenchError> {
     let reason = match measured.faults.iter().next() {
         Some((code, faults)) => format!("{} times {code}: {}", faults.count, faults.first),

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const PHASE: &str = "engine";
-/// Memory that a control group allows a process, page cache included, as a multiple of its engine's.
-/// Allocators waste some, and a process that exceeds the limit is killed.
+/// The cgroup limit, including page cache, relative to the engine's budget. Allows for allocator overhead, since
+/// exceeding it kills the process.
 const GROUP_TO_MEMORY: u64 = 2;
-/// This much more is allowed for what every process takes, whatever its engine is given.
+/// Extra allowance for fixed process overhead.
 const GROUP_BASE_BYTES: u64 = 64 << 20;
-/// Where the kernel keeps control groups of memory (version 1).
+/// The cgroup v1 memory controller.
 const GROUPS: &str = "/sys/fs/cgroup/memory";
 const MEMORY_BYTES_MIN: u64 = 8 << 20;
 
@@ -26,7 +26,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// As many items as take `times` the memory.
+    /// Sizes the dataset at `times` the memory.
     pub(crate) fn new(
         memory_bytes: u64,
         times: u64,
@@ -61,11 +61,11 @@ pub(crate) struct Child {
     settings: Settings,
     epoch: u32,
     group: Option<Group>,
-    /// See [`Request::per_second`]. Only our own engine knows it.
+    /// See [`Request::per_second`]. Only our engine supports it.
     pub(crate) per_second: Option<f64>,
 }
 
-/// Prepares these engines; also yields the ones that have no program.
+/// Prepares these engines. Also returns those whose binary is missing.
 pub(super) fn start(
     engines: &[String],
     peers: &Path,
@@ -118,7 +118,7 @@ impl Child {
     pub(crate) fn perform(&mut self, step: Step) -> Result<Outcome, BenchError> {
         let name = format!("{step:?}").chars().take_while(char::is_ascii_alphabetic).collect::<String>();
         self.epoch += 1;
-        // A load is not measured, and with little memory a load in random order takes hours.
+        // The initial load is not measured, and in random order with little memory it would take hours.
         let group = self.group.as_ref().filter(|_| !matches!(step, Step::Load)).map(|group| group.0.clone());
         let request = Request {
             engine: self.engine.clone(),
@@ -144,11 +144,11 @@ impl Child {
     }
 }
 
-/// A control group of the kernel that bounds memory; it is removed when this is dropped.
+/// A memory cgroup, removed on drop.
 struct Group(PathBuf);
 
 impl Group {
-    /// None if this process may not make one.
+    /// Returns `None` without permission to create one.
     fn make(name: &str, bytes: u64) -> Option<Group> {
         let path = Path::new(GROUPS).join(format!("evenkeel-bench-{}-{name}", std::process::id()));
         fs::create_dir(&path).ok()?;

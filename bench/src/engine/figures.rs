@@ -1,5 +1,4 @@
-//! All figures of a run, with a row for each figure and a column for each engine; ratios beside
-//! their aims; figures that cannot be right.
+//! The results table (metrics by engine), ratios against performance goals, and sanity checks.
 
 use super::children::{Child, Settings};
 use super::floors::Floors;
@@ -15,24 +14,24 @@ const MIB: f64 = 1024.0 * 1024.0;
 
 /// A durable put of our engine may take this many times a bare append.
 const PUT_TO_FLOOR_MAX: f64 = 1.15;
-/// Puts a second with many writers: least multiples of RocksDB's and of every other engine's.
+/// Minimum put throughput with many writers, relative to RocksDB and to every other engine.
 const PUTS_TO_ROCKSDB_MIN: f64 = 2.0;
 const PUTS_TO_OTHERS_MIN: f64 = 1.0;
 /// A cold get may take this many times a raw read.
 const COLD_GET_TO_READ_MAX: f64 = 1.3;
 const WARM_GET_US_MAX: f64 = 2.0;
-/// Cold gets of many readers, as a part of what the device reads.
+/// Concurrent cold-get throughput, relative to raw reads.
 const COLD_GETS_TO_READS_MIN: f64 = 0.85;
 /// A scan, as a multiple of RocksDB's.
 const SCAN_TO_ROCKSDB_MIN: f64 = 1.0;
 /// Bytes on disk after a load, for each byte of data.
 const DISK_TO_DATA_MAX: f64 = 1.5;
-/// The tail while merges run, as a multiple of the tail without.
+/// Tail latency during flushes, relative to idle.
 const MERGE_TO_IDLE_MAX: f64 = 1.5;
-/// The process's memory, as a multiple of what the engine is given.
+/// Process memory, relative to the engine's budget.
 const MEMORY_TO_BUDGET_MAX: f64 = 1.1;
 
-/// One figure of all engines.
+/// One metric across all engines.
 #[derive(Debug, Serialize)]
 pub(super) struct Row {
     name: &'static str,
@@ -41,7 +40,7 @@ pub(super) struct Row {
     values: Vec<Option<f64>>,
 }
 
-/// Everything.
+/// The full report.
 #[derive(Debug, Serialize)]
 pub(super) struct Report<'a> {
     processors: usize,
@@ -51,7 +50,7 @@ pub(super) struct Report<'a> {
     rounds: u32,
     overwrite_seconds: f64,
     sync_strategy: &'a str,
-    /// The floor, then the engines.
+    /// The baseline, then the engines.
     columns: Vec<&'a str>,
     rows: Vec<Row>,
     aims: Vec<Aim>,
@@ -59,10 +58,10 @@ pub(super) struct Report<'a> {
     measured: Vec<(&'a str, &'a Measured)>,
 }
 
-/// How a figure is taken from the measurements of an engine.
+/// Extracts a metric from an engine's results.
 type Take = fn(&Measured, &Settings) -> Option<f64>;
 
-/// How a figure is taken from the floors.
+/// Extracts a metric from the baselines.
 type TakeFloor = fn(&Floors) -> Option<f64>;
 
 fn rounds(measured: &Measured, take: impl Fn(&Round) -> Option<f64>) -> Option<f64> {
@@ -81,7 +80,7 @@ fn none(_: &Floors) -> Option<f64> {
     None
 }
 
-/// The bytes that an engine was given with this many puts or items.
+/// Logical size of this many puts or items.
 fn user_bytes(items: u64, settings: &Settings) -> f64 {
     (items * (KEY_BYTES + settings.data.value_bytes) as u64) as f64
 }
@@ -296,7 +295,7 @@ impl<'a> Report<'a> {
         row.values[at]
     }
 
-    /// The aims whose figures were measured.
+    /// The goals whose metrics were measured.
     fn aims(&self) -> Vec<Aim> {
         let own = |name: &str| self.value(name, OWN);
         let ratio = |one: Option<f64>, other: Option<f64>| Some(one? / other?);
@@ -343,7 +342,7 @@ impl<'a> Report<'a> {
         aims
     }
 
-    /// What makes the figures untrustworthy; with `sane` also impossible figures.
+    /// Problems that invalidate the results; with `sane`, also impossible values.
     pub(super) fn faults(&self, sane: bool) -> Vec<String> {
         let mut faults = Vec::new();
         for (engine, measured) in &self.measured {
@@ -380,7 +379,7 @@ impl<'a> Report<'a> {
                 // A few gets are answered from memory. With all inner pages in memory none takes
                 // more than one read.
                 "cold get: pages read" => 0.5..=1.1,
-                // Every write goes to the log at least.
+                // Every write goes at least to the WAL.
                 "overwrites: bytes written" | "overwrites: by the engine's count" => 1.0..=f64::MAX,
                 "on disk after load" | "on disk after load, pages in use" => 1.0..=f64::MAX,
                 _ => f64::MIN_POSITIVE..=f64::MAX,
@@ -475,7 +474,7 @@ mod tests {
     use super::super::steps::Data;
     use super::*;
 
-    /// A report with nothing but these figures: of the floor, of ours and of RocksDB.
+    /// A report with only these values for the baseline, our engine and RocksDB.
     fn report(known: &[(&str, [f64; 3])]) -> Report<'static> {
         let row = |&(name, unit, ..): &(&'static str, &'static str, Take, TakeFloor)| {
             let values = known.iter().find(|(known, _)| *known == name).map(|(_, values)| values.map(Some));

@@ -1,8 +1,6 @@
-//! The floors, which no engine can beat: durable appends to a log file, and reads of 4 KiB at
-//! random places of a file.
+//! Raw disk baselines: durable appends and random 4 KiB reads.
 //!
-//! The reads are plain ones by threads, past the page cache. They measure the device and the
-//! kernel, and no code of ours.
+//! Reads use plain direct I/O from threads, so they measure only the device and the kernel.
 
 use super::children::Settings;
 use super::steps::{Latencies, Random, Tally};
@@ -23,14 +21,14 @@ const FILL_BYTES: usize = 1 << 20;
 /// Frames of one item of 1 KiB.
 const FRAME_BYTES: usize = 4 << 10;
 
-/// The floors, round by round.
+/// The baselines of each round.
 pub(super) struct Floors {
     directory: PathBuf,
     blocks: Blocks,
     pub(super) appends: Vec<Measured>,
     pub(super) reads: Vec<Latencies>,
     pub(super) many_reads: Vec<Latencies>,
-    /// How the log was made durable.
+    /// The sync strategy.
     pub(super) strategy: String,
 }
 
@@ -43,32 +41,32 @@ impl Floors {
         Ok(Floors { directory, blocks, appends, reads, many_reads, strategy: String::new() })
     }
 
-    /// Measures all floors once.
+    /// Measures all baselines once.
     pub(super) fn measure(&mut self, seconds: f64, reads_max: u64) -> Result<(), BenchError> {
         let lasts = Duration::from_secs_f64(seconds);
         let (append, strategy) = floor::measure(self.directory.join("log"), FRAME_BYTES, lasts, None)?;
         self.strategy = format!("{strategy:?}");
         self.appends.push(append);
-        // As many as engines have cold gets, however long they take.
+        // As many reads as the engines' cold gets, with no time limit.
         self.reads.push(self.blocks.read(1, reads_max, Duration::MAX)?);
         self.many_reads.push(self.blocks.read(super::MANY, reads_max, Duration::MAX)?);
         Ok(())
     }
 }
 
-/// A file whose blocks are read at random places, past the page cache.
+/// A file for random direct reads.
 pub(crate) struct Blocks {
     file: File,
     count: u64,
-    /// How often it was read. Each time other places are read.
+    /// Rounds so far. Each reads different offsets.
     rounds: Cell<u64>,
 }
 
 impl Blocks {
-    /// Makes a file of at least this size.
+    /// Creates a file of at least this size.
     ///
     /// # Errors
-    /// If it cannot be written, or not be read past the page cache.
+    /// If it cannot be written or does not support direct I/O.
     pub(crate) fn make(directory: &Path, bytes: u64) -> Result<Blocks, BenchError> {
         let path = directory.join(FILE);
         let fault = |source| BenchError::File { path: path.clone(), source };
@@ -83,7 +81,7 @@ impl Blocks {
         Ok(Blocks { file, count: bytes / BLOCK_BYTES as u64, rounds: Cell::new(0) })
     }
 
-    /// Reads blocks with this many threads: so many of them, or until the time is up.
+    /// Reads blocks from several threads, up to a count or time limit.
     ///
     /// # Errors
     /// The first read that failed.
@@ -96,7 +94,7 @@ impl Blocks {
         self.read_at(f64::INFINITY, readers, reads_max, lasts)
     }
 
-    /// The same, with at most so many reads a second by each thread.
+    /// Like `read`, with a per-thread rate limit.
     ///
     /// # Errors
     /// The first read that failed.
@@ -132,7 +130,7 @@ fn read_some(
 ) -> Tally {
     let start = Instant::now();
     let mut tally = Tally::new();
-    // Direct IO needs memory that begins at a multiple of a block.
+    // Direct I/O needs a block-aligned buffer.
     let mut memory = vec![0; 2 * BLOCK_BYTES];
     let at = memory.as_ptr().align_offset(BLOCK_BYTES);
     let block = &mut memory[at..at + BLOCK_BYTES];

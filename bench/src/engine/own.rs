@@ -1,8 +1,6 @@
-//! This store's engine in the steps of the bench: one shard on one core, with a real disk, and neither network nor
-//! replication.
+//! Benchmark steps for our engine: one shard on one core with a real disk, without network or replication.
 //!
-//! A write is handled as in a group of one member: its entry is appended to the log, becomes durable, and is then
-//! applied.
+//! As in a single-member group, a write is appended to the WAL and applied once durable.
 
 use super::steps::{self, Data, Io, Outcome, Pick, Picker, Random, Request, Step, Tally};
 use crate::error::BenchError;
@@ -23,41 +21,41 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 const PHASE: &str = "evenkeel";
-/// Partitions of the shard; the hash at the beginning of a key tells which one has it.
+/// Partitions of the shard, selected by the key's hash prefix.
 const PARTITIONS: u64 = 8;
 const PARTITION_BITS: u32 = PARTITIONS.ilog2();
 const GENERATION: Generation = Generation(1);
 const BALLOT: Ballot = Ballot { round: 1, replica: 1 };
-/// Smaller than the segments of nodes, so that the log is reused even in a short run.
+/// Smaller than a node's segments, so that even a short run recycles the WAL.
 const SEGMENT_BYTES: u64 = 8 << 20;
 const SEGMENTS_MIN: u64 = 4;
-/// The log may take this many times the memory of tables, as on nodes by default.
+/// WAL size relative to the memtable budget; the node default.
 const LOG_TO_TABLES: u64 = 4;
-/// The part of the memory that is left for the program, frames and everything else; less if there is little.
+/// Memory reserved for code, frames and other overhead; reduced for small budgets.
 const OTHER_BYTES: u64 = 16 << 20;
 const PAGE_FILE_STEP_BYTES: u64 = 16 << 20;
 const PAGE_FILE_BYTES_MAX: u64 = 4 << 40;
-/// How long recovery would keep notes of owners; there are none here.
+/// How long recovery would retain entry metadata; there is none here.
 const NOTES_NS: u64 = 30_000_000_000;
-/// Pause before a refused writer tries again.
+/// Backoff after a rejected write.
 const REFUSED_PAUSE: Duration = Duration::from_millis(1);
-/// Pause before a failed checkpoint is tried again, as in a shard.
+/// Backoff after a failed checkpoint, as in a shard.
 const CHECKPOINT_AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// Bytes of values in one entry while items are loaded, and entries under way at the same time. There are only a
-/// few, because a refused entry is checked item by item at each new attempt.
+/// Value bytes per entry during the initial load, and entries in flight. Few, because each retry of a rejected entry
+/// rechecks every item.
 const LOAD_ENTRY_BYTES: usize = 64 << 10;
 const LOAD_ENTRY_ITEMS_MAX: usize = 64;
 const LOAD_WRITERS: u64 = 8;
 /// A page of a scan.
 const SCAN_PAGE_BYTES: usize = 1 << 20;
-/// Operations that may be answered from memory before others get their turn.
+/// Operations served from memory before a task yields.
 const OPERATIONS_PER_TURN: u64 = 32;
-/// Writers and readers while merges run.
+/// Writers and readers during flushes.
 const MERGE_WRITERS: u64 = 2;
 const MERGE_READERS: u64 = 2;
-/// Writers that fill the tables before that.
+/// Writers that fill the memtables beforehand.
 const FILL_WRITERS: u64 = 32;
-/// Share of their budget that tables hold before that, and at most when merges begin; until then no merge is due.
+/// Fraction of the memtable budget that is prefilled, and the maximum when flushing starts. Neither triggers a flush.
 const FILLED_SHARE: f64 = 0.2;
 const IDLE_SHARE_MAX: f64 = 0.5;
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
@@ -96,7 +94,7 @@ struct Own {
     engine: Engine<UringDisk, GlommioRuntime>,
     request: Request,
     directory: PathBuf,
-    /// Up to where each partition is applied.
+    /// The applied position of each partition.
     applied: Vec<Cell<Position>>,
 }
 
@@ -151,12 +149,12 @@ impl Own {
     async fn perform(self: &Rc<Self>, began: Instant) -> Result<Outcome, String> {
         let mut outcome = Outcome::default();
         let first = steps::key(0);
-        // Before items are loaded there is nothing to find, but the answer takes as long.
+        // Before the initial load the key is absent, but the get takes as long.
         self.engine.get(partition(&first), &first).await.map_err(text)?;
         outcome.open_ms = began.elapsed().as_secs_f64() * 1000.0;
         match self.request.step {
             Step::Get { warm, .. } => self.warm(warm).await?,
-            // Merges first what an earlier step has left, so that this step does not pay for it.
+            // Flush first, so that this step does not pay for an earlier one's writes.
             Step::Put { .. } => self.checkpoint_all().await?,
             _ => {}
         }
@@ -192,12 +190,12 @@ impl Own {
         self.engine.pages().cache_counts().device_reads
     }
 
-    /// Bytes written to log and pages.
+    /// Bytes written to the WAL and pages.
     fn written(&self) -> u64 {
         self.engine.statistics().frame_bytes + self.engine.pages().write_counts().bytes
     }
 
-    /// Writes an entry as soon as the engine accepts it; counts how often it was refused.
+    /// Writes an entry, retrying until it is accepted, and counts the rejections.
     async fn write(
         &self,
         id: PartitionId,
@@ -253,7 +251,7 @@ impl Own {
         Box::pin(Rc::clone(self).read(at, among, gets_max, span.clone()))
     }
 
-    /// Waits until an operation is due that so many have preceded.
+    /// Waits for the scheduled time of the operation that follows `preceded` others.
     async fn wait_for_turn(&self, span: &Span, preceded: u64) {
         let Some(per_second) = self.request.per_second else { return };
         let due = Duration::from_secs_f64(preceded as f64 / per_second);
@@ -323,7 +321,7 @@ impl Own {
         let work = (0..LOAD_WRITERS).map(|at| Box::pin(Rc::clone(self).loader(at)) as Work);
         let (tallies, took) = together(&self.core, work.collect()).await;
         outcome.take(tallies, took);
-        // How often writers waited for merges is of no interest here.
+        // Write stalls do not matter here.
         outcome.refused = 0;
         self.engine.stop_checkpoints();
         self.checkpoint_all().await
@@ -360,13 +358,13 @@ impl Own {
         tally
     }
 
-    /// Merges everything that is applied into trees, durably.
+    /// Flushes and checkpoints all applied writes.
     async fn checkpoint_all(&self) -> Result<(), String> {
         for id in (0..PARTITIONS).map(PartitionId) {
             loop {
                 match self.engine.checkpoint(id, &[]).await {
                     Ok(()) => break,
-                    // The task that keeps room is doing it.
+                    // The background task is already checkpointing.
                     Err(CheckpointError::UnderWay { .. }) => self.core.sleep(CHECKPOINT_AGAIN_AFTER).await,
                     Err(error) => return Err(text(error)),
                 }
@@ -404,9 +402,9 @@ impl Own {
         Ok(())
     }
 
-    /// Puts and gets without a merge, and then while all partitions are merged.
+    /// Measures puts and gets without a flush, then while all partitions are flushed.
     async fn merge(self: &Rc<Self>, outcome: &mut Outcome, seconds: f64) -> Result<(), String> {
-        // Otherwise the contents of tables from earlier steps would end the idle time before it begins.
+        // Otherwise memtable contents from earlier steps would end the idle phase immediately.
         self.checkpoint_all().await?;
         let fill = Span::endless();
         let work = (0..FILL_WRITERS).map(|at| self.writer(at, FILL_WRITERS, &fill));
@@ -432,7 +430,7 @@ impl Own {
         Ok(())
     }
 
-    /// Ends a span when tables hold a part of their budget.
+    /// Ends the period when the memtables reach `share` of their budget.
     async fn end_when_filled(&self, span: &Span, share: f64) {
         while !span.is_over() {
             let statistics = self.engine.statistics();
@@ -453,7 +451,7 @@ impl Own {
     }
 }
 
-/// A period in which something goes on.
+/// A measurement period.
 #[derive(Clone)]
 struct Span {
     start: Instant,
@@ -481,7 +479,7 @@ impl Span {
     }
 }
 
-/// Checkpoints what is due until the engine is told to stop, as a shard does.
+/// Runs checkpoints as needed until the engine stops, as a shard does.
 async fn keep_room(engine: Engine<UringDisk, GlommioRuntime>, runtime: GlommioRuntime) {
     while let Some(due) = engine.checkpoints_due().await {
         let mut failed = false;
@@ -497,7 +495,7 @@ async fn keep_room(engine: Engine<UringDisk, GlommioRuntime>, runtime: GlommioRu
 
 type Work = Pin<Box<dyn Future<Output = Tally>>>;
 
-/// Runs tasks at the same time; yields what they have counted, and how long that took.
+/// Runs tasks concurrently. Returns their statistics and the elapsed time.
 async fn together(core: &Core, work: Vec<Work>) -> (Vec<Tally>, Duration) {
     let (ended, mut tallies) = mpsc::unbounded_channel();
     let start = Instant::now();

@@ -1,4 +1,4 @@
-//! Tests of the requests that all engines get, and of the evaluation of their answers.
+//! Tests of step requests and result evaluation.
 
 use super::steps::{self, Data, Outcome, Picker, Request, Step, Tally};
 use super::*;

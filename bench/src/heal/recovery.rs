@@ -1,9 +1,8 @@
-//! How the groups of a lost node get over it, step by step.
+//! Times the recovery stages of a lost node's groups.
 //!
-//! That takes seconds, and so does a look at all partitions. So each group that had a member on the node is followed
-//! by itself: the other replicas are asked several times a second, and only the leader once one names it. A group has
-//! three voters when its leader counts three members elsewhere, for a log replica comes in only with the end of the
-//! log.
+//! Recovery takes seconds, as does a poll of all partitions. So each affected group is polled separately, several times
+//! per second: first its surviving replicas, then only the leader once one is known. A group has three voters when its
+//! leader lists three members on other nodes, because a log replica joins only once it has the log tail.
 
 use super::watch::{Groups, Look};
 use evenkeel_client::{Client, NodeId, PartitionDescription, PartitionId};
@@ -14,44 +13,44 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// How often each group is asked. For some seconds that is about twice what looks ask.
+/// Poll interval per group. For a few seconds this is about twice the regular polling load.
 const ASKED_EVERY: Duration = Duration::from_millis(200);
 const VOTERS: usize = 3;
 
 /// The loss of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Lost {
-    /// Which one.
+    /// The node.
     pub node: NodeId,
     /// When it was killed.
     pub at: Instant,
-    /// Until when its groups are followed.
+    /// Deadline for tracking its groups.
     pub until: Instant,
 }
 
-/// When some groups got past a step, in seconds after the loss.
+/// When groups completed a stage, in seconds after the loss.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Step {
-    /// How many got there.
+    /// Groups that completed it.
     pub groups: usize,
-    /// When the first one did.
+    /// The earliest time.
     pub first_seconds: f64,
-    /// When half of them had.
+    /// The median time.
     pub half_seconds: f64,
-    /// When the last one did.
+    /// The latest time.
     pub last_seconds: f64,
 }
 
-/// How the groups of a lost node got over it.
+/// The recovery of a lost node's groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Recovery {
-    /// Those that had a member there.
+    /// Groups with a member on the node.
     pub groups: usize,
-    /// Those that it led: another replica said that nobody leads.
+    /// For groups it led: another replica reported no leader.
     pub missed: Option<Step>,
-    /// The same ones: another replica was sure that it leads.
+    /// For groups it led: another replica was confirmed as leader.
     pub led: Option<Step>,
-    /// Three members voted.
+    /// The group had three voters.
     pub voted: Option<Step>,
 }
 
@@ -65,7 +64,7 @@ struct Group {
     was_led: bool,
 }
 
-/// How long after the loss a group got past each step.
+/// Time from the loss until a group completed each stage.
 #[derive(Clone, Copy, Debug, Default)]
 struct Passed {
     was_led: bool,
@@ -74,8 +73,8 @@ struct Passed {
     voted: Option<Duration>,
 }
 
-/// Follows the groups of a lost node until each has three voters or time is up. Also yields what looks at all
-/// partitions would have found meanwhile. `known` is how partitions were before.
+/// Tracks a lost node's groups until each has three voters or the deadline passes. Also returns synthesized
+/// cluster-wide polls for that period. `known` is the state before the loss.
 pub async fn follow(
     client: &Client,
     known: &[PartitionDescription],
@@ -87,7 +86,7 @@ pub async fn follow(
     for (group, turn) in groups.into_iter().zip(0..) {
         let client = client.clone();
         following.spawn_local(async move {
-            // They have their turns, and are not asked all at once.
+            // Stagger the polls.
             sleep(ASKED_EVERY * turn / count).await;
             group.follow(&client, lost).await
         });
@@ -115,7 +114,7 @@ impl Group {
             let said = client.replica(self.partition, self.generation, at).await;
             let now = lost.at.elapsed();
             next = match said {
-                // Only a replica that is sure to lead names the members.
+                // Only a confirmed leader lists the members.
                 Ok((_, members)) if !members.is_empty() => {
                     passed.led.get_or_insert(now);
                     if vote_without(&members, lost.node) {
@@ -146,7 +145,7 @@ fn vote_without(members: &[Seat], lost: NodeId) -> bool {
     members.len() == VOTERS && members.iter().all(|seat| seat.place.node != lost)
 }
 
-/// What looks at so many partitions would have found, from the loss until the last group had three voters.
+/// Synthesizes polls of `all` partitions, from the loss until the last group had three voters.
 fn looks(passed: &[Passed], all: usize, lost_at: Duration) -> Vec<Look> {
     let last = passed.iter().filter_map(|group| group.voted).max().unwrap_or_default();
     let turns = last.as_millis().div_ceil(ASKED_EVERY.as_millis()) as u32;
@@ -219,7 +218,7 @@ mod tests {
     fn steps_are_told_of_the_groups_that_took_them() {
         let led = Passed { was_led: true, missed: ms(1_000), led: ms(1_500), voted: ms(2_250) };
         let slow = Passed { led: ms(1_750), voted: ms(2_500), ..led };
-        // Its leader lives on, and is found at once.
+        // Its leader survives and is found immediately.
         let other = Passed { led: ms(125), voted: ms(2_125), ..Passed::default() };
         let recovery = Recovery::of(&[slow, other, led]);
         let spans = [recovery.missed, recovery.led, recovery.voted].map(|step| {

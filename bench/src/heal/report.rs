@@ -1,4 +1,4 @@
-//! The figures of a run: for people, for programs, and as a picture.
+//! A run's results as text, JSON and a plot.
 
 use super::traffic::{GET, ITEM_BYTES, PUT, Traffic, WRONG};
 use super::{Groups, Loss, Plan, Seen};
@@ -14,12 +14,12 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-/// What is aimed at with 1,000 partitions and 4 GB.
+/// Goals for 1,000 partitions and 4 GB.
 const VOTERS_SECONDS_MAX: f64 = 5.0;
 const COPIES_SECONDS_MAX: f64 = 180.0;
 /// A failover.
 const PUT_MS_MAX: f64 = 2_500.0;
-/// The 99th percentile of clients while copies are made, as a multiple of that before.
+/// Client p99 during re-replication, relative to before.
 const P99_RATIO_MAX: f64 = 1.5;
 
 /// Everything a run has measured.
@@ -29,9 +29,9 @@ pub struct Report {
     partitions: usize,
     items: u32,
     item_bytes: usize,
-    /// Operations a second that were due.
+    /// Offered operations per second.
     per_second: f64,
-    /// How much later than due operations began.
+    /// Scheduling lag.
     lateness: Figures,
     overloaded_since_seconds: Option<f64>,
     losses: Vec<Loss>,
@@ -51,7 +51,7 @@ struct Row {
     figures: Figures,
 }
 
-/// What clients saw in one turn.
+/// Client statistics of one time bucket.
 #[derive(Debug, Serialize)]
 struct Turn {
     at_seconds: f64,
@@ -59,7 +59,7 @@ struct Turn {
     put: Figures,
 }
 
-/// How partitions were at one moment.
+/// Partition health at one time.
 #[derive(Debug, Serialize)]
 struct GroupsAt {
     at_seconds: f64,
@@ -93,7 +93,7 @@ impl Report {
         }
     }
 
-    /// What a cluster must never do, however slow its machine is.
+    /// Failures that a slow machine does not excuse.
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
         for loss in &self.losses {
@@ -125,7 +125,7 @@ impl Report {
         let groups = |name: &str, count: fn(&Groups) -> usize| {
             let looks = self.groups.iter().filter(|at| at.at_seconds <= end);
             let mut points: Vec<_> = looks.map(|at| (at.at_seconds, count(&at.groups) as f64)).collect();
-            // The pictures below each other are of the same period.
+            // The stacked plots must cover the same period.
             points.extend(points.last().map(|last| (end, last.1)));
             Series { name: name.to_owned(), points }
         };
@@ -168,7 +168,7 @@ impl Report {
     }
 }
 
-/// Periods with their names, in seconds. `turn` is how long a turn is: the one in which a node is lost begins before.
+/// Named periods in seconds. `turn` is the bucket width; the bucket that contains a loss starts before it.
 fn periods(seen: &Seen, turn: f64) -> Vec<(String, Range<f64>)> {
     let begins = |loss: &Loss| loss.at_seconds - turn;
     let first = seen.losses.first().map_or(f64::INFINITY, begins);
@@ -184,7 +184,7 @@ fn periods(seen: &Seen, turn: f64) -> Vec<(String, Range<f64>)> {
     periods
 }
 
-/// When copying began in this period, which is the time of the last look that found the fewest copies.
+/// The start of re-replication in this period: the last poll with the fewest replicas.
 fn copying_begins(seen: &Seen, period: Range<f64>) -> f64 {
     let looks = seen.looks.iter().filter(|look| period.contains(&look.begun.as_secs_f64()));
     let fewest = looks.min_by_key(|look| (look.groups.with_three_copies, Reverse(look.begun)));
@@ -284,7 +284,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Two losses, after 30 and after 80 seconds. Puts wait during both, and take twice as long while copies are made.
+    /// Losses at 30 and 80 seconds. Puts stall during both, and take twice as long during re-replication.
     fn example() -> (Seen, Recording) {
         let mut recording = Recording::new(Instant::now(), Traffic::KINDS, SECOND);
         for second in 0..120 {

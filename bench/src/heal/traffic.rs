@@ -1,8 +1,7 @@
-//! What clients do in the meantime: half of them read items, the others overwrite them, all over the tables.
+//! The client workload: half gets and half overwrites, across all tables.
 //!
-//! Every answer is checked. An item must be what was acknowledged last, whichever nodes are gone, unless it is being
-//! written. If it is unknown whether a put has taken effect, its item is only read from then on, and either version is
-//! right.
+//! Every get must return the last acknowledged version, despite node losses, unless a write is in flight. After a put
+//! with an unknown outcome, the item becomes read-only and either version is accepted.
 
 use crate::error::BenchError;
 use crate::generator::{Ended, Fault, Workload};
@@ -25,18 +24,18 @@ pub const ITEM_BYTES: usize = 4_000;
 pub const GET: usize = 0;
 /// The kind of puts.
 pub const PUT: usize = 1;
-/// The code of answers that are wrong.
+/// Error code for incorrect responses.
 pub const WRONG: &str = "wrong answer";
 
 const PHASE: &str = "items";
 const TABLES: &str = "heal";
 const SEED: u64 = 26;
-/// Puts in flight while all items are put for the first time.
+/// Preload concurrency.
 const FILLERS: usize = 128;
-/// How long one of them is tried again while nodes have no room for it, and the pause between two tries.
+/// Retry timeout and backoff for preload puts that overloaded nodes reject.
 const ROOM_WITHIN: Duration = Duration::from_secs(60);
 const ROOM_PAUSE: Duration = Duration::from_millis(20);
-/// What is in flight while it is measured how much the cluster can do.
+/// Concurrency for measuring peak throughput.
 const SATURATING: usize = 128;
 
 /// A client, and the items that it reads and writes.
@@ -50,10 +49,10 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Makes tables with at least so many partitions, and puts all items. Must run in a `LocalSet`.
+    /// Creates tables with at least the given number of partitions and preloads them. Must run in a `LocalSet`.
     ///
     /// # Errors
-    /// If the cluster refuses.
+    /// If a request fails.
     pub async fn prepare(
         config: ClientConfig,
         partitions: u32,
@@ -79,10 +78,10 @@ impl Traffic {
         Ok(traffic)
     }
 
-    /// Measures for so long how many operations a second the cluster does at most.
+    /// Measures peak operations per second.
     ///
     /// # Errors
-    /// If none succeeds.
+    /// If no operation succeeds.
     pub async fn saturate(self: &Rc<Traffic>, lasts: Duration) -> Result<f64, BenchError> {
         let slots = vec![Rc::clone(self); SATURATING];
         let measured = load::run(slots, Lasting::Time(lasts)).await;
@@ -97,8 +96,8 @@ impl Traffic {
         self.client.close().await;
     }
 
-    /// Puts each item once, many at a time. They come in the order of their keys, so no merge has to write a leaf again.
-    /// Each table begins at another key, or only some nodes would have anything to do.
+    /// Preloads concurrently in key order, so that no flush rewrites a leaf. Each table starts at a different key, to
+    /// spread the load over all nodes.
     async fn fill(self: &Rc<Traffic>) -> Result<(), BenchError> {
         let tables = self.tables.len() as u64;
         let turn = |&number: &u32| {
@@ -125,7 +124,7 @@ impl Traffic {
         Ok(())
     }
 
-    /// Puts an item for the first time. The same bytes may be put twice, so a lost answer is no fault.
+    /// Preloads one item. The put is idempotent, so a lost response is harmless.
     async fn put_when_there_is_room(&self, number: u32) -> Result<(), Error> {
         let began = Instant::now();
         loop {
@@ -145,7 +144,7 @@ impl Traffic {
 
     /// Writes the version of an item that follows this one.
     async fn put(&self, number: u32, version: u32) -> Result<(), Error> {
-        // Until it is answered, either version is right.
+        // Either version is valid until the put completes.
         self.versions.doubtful(number);
         let item = self.template.borrow_mut().fill(number, version + 1).to_vec();
         let key = items::encoded_key(number);
@@ -183,7 +182,7 @@ impl Workload for Traffic {
             let mut random = self.random.borrow_mut();
             (random.below(u64::from(self.items)) as u32, random.below(2) == 1)
         };
-        // Nobody else may be writing the item, and its version must be known.
+        // A put requires a known version and no concurrent write.
         match self.versions.current(number).filter(|_| writes) {
             Some(version) => Ended { kind: PUT, result: self.put(number, version).await.map_err(fault) },
             None => Ended { kind: GET, result: self.get(number).await },

@@ -1,12 +1,10 @@
-//! How many voters and copies partitions have, as their replicas say themselves.
+//! Polls replicas to count each partition's voters and in-sync replicas.
 //!
-//! Looks begin every two seconds, before and after a loss alike, so that what they cost is in all figures. A thousand
-//! partitions have three thousand replicas. Asked all at once, these would hold up more than one client in a hundred,
-//! and the p99 would tell of looks and not of the cluster. So each partition has its turn.
+//! A poll starts every two seconds, before and after a loss, so its cost affects all results alike. Partitions are
+//! staggered: querying 3,000 replicas at once would delay over 1 % of client requests and distort p99.
 //!
-//! Looks rest while the groups of a lost node are [followed](super::recovery) one by one. A replica that is gone
-//! answers a look late, so the next one does not wait for it. All of this runs on a thread of its own, so that the
-//! load keeps its pace.
+//! Polling pauses while a lost node's groups are [followed](super::recovery) individually. Polls may overlap, because
+//! an unreachable replica delays them. They run on a separate thread to avoid stalling the load.
 
 use super::recovery::{Lost, Recovery, follow};
 use crate::error::BenchError;
@@ -29,62 +27,62 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout_at};
 const PHASE: &str = "polling partitions";
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const LOOKS_AT_ONCE: usize = 4;
-/// Most looks that nobody has taken yet.
+/// Maximum number of queued poll results.
 const LOOKS_WAITING_MAX: usize = 1024;
-/// Copies that a partition should have.
+/// The replication factor.
 const COPIES: usize = 3;
-/// A copy that is this many slots behind while writes go on is up to date, if it has what others had a look earlier.
+/// Under writes, a replica within this many slots is in sync, provided it has what the others had at the previous poll.
 const LAG_MAX: u64 = 200;
 
-/// What was found at a moment.
+/// The result of one poll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Look {
-    /// When the replicas were asked.
+    /// When the poll started.
     pub begun: Duration,
-    /// When the last of them had answered, or was given up.
+    /// When the last replica responded or timed out.
     pub ended: Duration,
-    /// What they said.
+    /// The reported state.
     pub groups: Groups,
 }
 
-/// How many partitions there are, and how they are.
+/// Partition counts by health.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize)]
 pub struct Groups {
     /// All of them, the catalogue included.
     pub all: usize,
-    /// Those with three members that answer.
+    /// Partitions with three reachable members.
     pub with_three_voters: usize,
-    /// Those with three copies that are up to date.
+    /// Partitions with three in-sync replicas.
     pub with_three_copies: usize,
-    /// Those with two members in one zone, which must never be.
+    /// Partitions with two members in one zone. Must be 0.
     pub with_crowded_zone: usize,
 }
 
 /// The zones of nodes.
 type Zones = BTreeMap<NodeId, String>;
 
-/// A lost node whose groups are to be followed, and where to say how they got over it.
+/// A request to track a lost node's groups, and its reply channel.
 type Following = (Lost, oneshot::Sender<(Recovery, Vec<Look>)>);
 
-/// The looks so far, and those to come. When this is dropped, no further one begins.
+/// The poller and its results. Dropping it stops polling.
 pub struct Looks {
     coming: mpsc::Receiver<Result<Look, String>>,
     losses: mpsc::Sender<Following>,
-    /// Those that were taken, in the order in which they ended.
+    /// Results received, in completion order.
     pub taken: Vec<Look>,
 }
 
 impl Looks {
-    /// Begins to look again and again. All times are counted from `began`.
+    /// Starts polling. Times are relative to `began`.
     ///
     /// # Errors
-    /// If the system has no thread for it.
+    /// If the thread cannot be spawned.
     pub fn start(config: ClientConfig, began: Instant) -> io::Result<Looks> {
         let (tell, coming) = mpsc::channel(LOOKS_WAITING_MAX);
         let (losses, lost) = mpsc::channel(1);
         let run = move || {
             if let Err(reason) = watch(config, began, &tell, lost) {
-                // If nobody listens any more, nobody needs the reason.
+                // The error is not needed if the receiver is gone.
                 let _ = tell.blocking_send(Err(reason));
             }
         };
@@ -92,23 +90,23 @@ impl Looks {
         Ok(Looks { coming, losses, taken: Vec::new() })
     }
 
-    /// Follows the groups of a lost node until each has three voters again, or time is up.
+    /// Tracks a lost node's groups until each has three voters or the deadline passes.
     ///
     /// # Errors
-    /// If nobody looks any more.
+    /// If the poller has exited.
     pub async fn follow(&mut self, lost: Lost) -> Result<Recovery, BenchError> {
         let (answer, answered) = oneshot::channel();
-        // If the other thread has ended, there is no answer either.
+        // If the poller has exited, awaiting the reply fails too.
         let _ = self.losses.send((lost, answer)).await;
         let (recovery, looks) = answered.await.map_err(BenchError::in_phase(PHASE))?;
         self.taken.extend(looks);
         Ok(recovery)
     }
 
-    /// Takes the next look; yields nothing if it does not end in time.
+    /// Returns the next poll result, or `None` at the deadline.
     ///
     /// # Errors
-    /// Why there will be none.
+    /// If the poller has failed.
     pub async fn next(&mut self, until: Instant) -> Result<Option<Look>, BenchError> {
         match timeout_at(until.into(), self.coming.recv()).await {
             Err(_) => Ok(None),
@@ -142,7 +140,7 @@ fn watch(
             tokio::select! {
                 () = tell.closed() => break,
                 Some((lost, answer)) = losses.recv() => {
-                    // That nobody listens any more is noticed above.
+                    // A dropped receiver is detected above.
                     let _ = answer.send(follow(&client, &known, lost, began).await);
                 }
                 _ = turns.tick(), if looks.len() < LOOKS_AT_ONCE => {
@@ -161,8 +159,7 @@ fn watch(
     }))
 }
 
-/// Looks once at the partitions that are known. The first look finds out which there are, or finds nothing if the
-/// catalogue cannot be read.
+/// Polls the known partitions once. The first poll discovers them, and finds none if the catalogue is unavailable.
 async fn look(
     client: Client,
     began: Instant,
@@ -186,7 +183,7 @@ fn newest(partitions: &[PartitionDescription]) -> HashMap<PartitionId, Slot> {
     partitions.iter().filter_map(of_one).collect()
 }
 
-/// Asks the replicas of all partitions how they are, one partition after the other until the next look is due.
+/// Polls all partitions, staggered over the poll interval.
 async fn ask_in_turns(client: &Client, known: Vec<PartitionDescription>) -> Vec<PartitionDescription> {
     let replicas = known.iter().flat_map(|partition| &partition.replicas);
     let zones: Zones = replicas.map(|replica| (replica.node, replica.zone.clone())).collect();
@@ -204,8 +201,8 @@ async fn ask_in_turns(client: &Client, known: Vec<PartitionDescription>) -> Vec<
     partitions
 }
 
-/// Asks the replicas of a partition how they are, and those that they name. The members are those that a leader has named
-/// last: one that hands over meanwhile names them too, and so does the next one. If none does, they stay as they were.
+/// Polls a partition's replicas and any members they list. The latest list from a leader wins, since both leaders
+/// report one during a transfer. Without a list, membership is unchanged.
 async fn ask(
     mut partition: PartitionDescription,
     zones: &Zones,
@@ -242,7 +239,7 @@ impl Groups {
                 let Ok(report) = &replica.state else { continue };
                 voters += 1;
                 let keeps_up = earlier.get(&partition.partition).is_none_or(|slot| report.applied >= *slot);
-                // A member that keeps the recent log only has no items.
+                // A log replica has no items.
                 copies += usize::from(report.items > 0 && keeps_up && partition.lag(report) <= LAG_MAX);
             }
             groups.with_three_voters += usize::from(voters >= COPIES);
@@ -253,7 +250,7 @@ impl Groups {
         groups
     }
 
-    /// Whether every partition has three copies.
+    /// Whether every partition has three in-sync replicas.
     pub fn are_whole(&self) -> bool {
         self.with_three_copies == self.all
     }
@@ -264,8 +261,7 @@ mod tests {
     use super::*;
     use evenkeel_model::{Ballot, Generation, MemberId, ShardId};
 
-    /// A partition with replicas in these zones. Each has applied so many slots and holds so many items; one that has
-    /// applied nothing does not answer.
+    /// Builds a partition from each replica's zone, applied slot and item count. Slot 0 means unreachable.
     fn partition(replicas: &[(&str, u64, u64)]) -> PartitionDescription {
         let report = |applied, items| ReplicaReport {
             member: 1,
@@ -313,8 +309,8 @@ mod tests {
         );
     }
 
-    /// What a look finds of a partition that was on nodes 1 to 3. Each node that answers is given with the node that it takes
-    /// for the leader, and those that it names as members. Node 4 is in the zone of node 1.
+    /// Polls a partition that was on nodes 1 to 3. Each response is a node, its presumed leader and its member list.
+    /// Nodes 1 and 4 share a zone.
     async fn found(answers: &[(u32, u32, &[u32])]) -> (Vec<u32>, Groups) {
         let zones =
             [1, 2, 3, 4].map(NodeId).into_iter().zip(["a", "b", "c", "a"].map(String::from)).collect();

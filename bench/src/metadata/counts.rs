@@ -1,7 +1,6 @@
-//! How many requests the nodes have counted over time, and how many look-ups the metadata servers: not what clients say,
-//! but what has arrived.
+//! Server-side request and lookup counts over time.
 //!
-//! All cores are asked once a second, on a thread of its own, so that a load keeps its pace.
+//! All cores are polled once per second, on a separate thread to avoid stalling the load.
 
 use super::PHASE;
 use crate::error::BenchError;
@@ -16,10 +15,10 @@ use tokio::time::{MissedTickBehavior, interval};
 
 const ASKED_EVERY: Duration = Duration::from_secs(1);
 
-/// What had arrived by a moment, since the processes started.
+/// A sample of the counters, cumulative since process start.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Count {
-    /// When.
+    /// Sample time.
     pub at: Duration,
     /// Requests for items.
     pub requests: u64,
@@ -27,7 +26,7 @@ pub struct Count {
     pub lookups: u64,
 }
 
-/// The counts so far, and those to come. When this is dropped, nobody is asked any more.
+/// The poller and its samples. Dropping it stops polling.
 pub struct Counts {
     told: Told,
     thread: JoinHandle<Result<Vec<Count>, String>>,
@@ -42,10 +41,10 @@ impl Drop for Told {
 }
 
 impl Counts {
-    /// Begins to ask. Times count from `began`.
+    /// Starts polling. Times are relative to `began`.
     ///
     /// # Errors
-    /// If the system has no thread for it.
+    /// If the thread cannot be spawned.
     pub fn start(config: ClientConfig, began: Instant) -> Result<Counts, BenchError> {
         let is_over = Arc::new(AtomicBool::new(false));
         let heard = Arc::clone(&is_over);
@@ -54,10 +53,10 @@ impl Counts {
         Ok(Counts { told: Told(is_over), thread: thread.map_err(BenchError::in_phase(PHASE))? })
     }
 
-    /// Ends it; yields all counts, by time.
+    /// Stops polling and returns the samples in time order.
     ///
     /// # Errors
-    /// If the cluster could not be asked at all.
+    /// If the cluster was unreachable.
     pub fn end(self) -> Result<Vec<Count>, BenchError> {
         let Counts { told, thread } = self;
         drop(told);
@@ -74,9 +73,9 @@ fn ask_until(is_over: &AtomicBool, config: ClientConfig, began: Instant) -> Resu
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut counts = Vec::new();
         loop {
-            // The last count is taken when all is over.
+            // Take a final sample after the run.
             let is_last = is_over.load(Ordering::Relaxed);
-            // If a core does not answer, its part is missing. The next count has it.
+            // If a core does not respond, the next sample covers its counts.
             counts.extend(count(&client, began).await);
             if is_last {
                 break;
@@ -99,7 +98,7 @@ async fn count(client: &Client, began: Instant) -> Option<Count> {
     Some(all)
 }
 
-/// Look-ups for each request that arrived in a period; nothing if there were none.
+/// Lookups per request in a period; `None` without requests.
 pub fn ratio(counts: &[Count], period: &Range<Duration>) -> Option<f64> {
     let mut within = counts.iter().filter(|count| period.contains(&count.at));
     let first = within.next()?;
@@ -107,7 +106,7 @@ pub fn ratio(counts: &[Count], period: &Range<Duration>) -> Option<f64> {
     of(first, last)
 }
 
-/// The same between each two counts, with the time of the second one in seconds.
+/// Lookups per request between consecutive samples, at the later sample's time in seconds.
 pub fn over_time(counts: &[Count]) -> Vec<(f64, f64)> {
     let between = |pair: &[Count]| Some((pair[1].at.as_secs_f64(), of(&pair[0], &pair[1])?));
     counts.windows(2).filter_map(between).collect()

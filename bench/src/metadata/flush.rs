@@ -1,7 +1,7 @@
-//! Requests over HTTP while a router remembers no way yet, all ways, none any more, and never any.
+//! HTTP load with a cold, warm, flushed and disabled route cache.
 //!
-//! Three nodes and a router, each a process, and requests at a fixed rate over many partitions. What routers remember
-//! should make no difference: neither to the metadata servers, nor to the applications.
+//! Runs three nodes and a router as processes, at a fixed request rate over many partitions. The cache state should
+//! affect neither metadata servers nor applications.
 
 use super::counts::{self, Count, Counts};
 use super::gets::Gets;
@@ -25,62 +25,62 @@ use std::time::{Duration, Instant};
 use tokio::task::{LocalSet, spawn_blocking};
 use tokio::time::{sleep, sleep_until};
 
-/// What the names of its tables begin with.
+/// Table name prefix.
 const TABLES: &str = "flush";
 const PARTITIONS: u32 = 10_000;
 const QUICK_PARTITIONS: u32 = 1_000;
 const PHASE_LASTS: Duration = Duration::from_secs(30);
 const QUICK_PHASE_LASTS: Duration = Duration::from_secs(5);
 const SEED: u64 = 28;
-/// The share of what the machine carries that clients ask for.
+/// Offered load, as a fraction of peak throughput.
 const SHARE_OF_MOST: f64 = 0.5;
 const TURN: Duration = Duration::from_secs(1);
-/// How long a router remembers nothing when it is to forget everything.
+/// How long the cache is disabled in order to flush it.
 const FORGETTING: Duration = Duration::from_millis(300);
-/// How long a router may take to start again.
+/// Router restart timeout.
 const BACK_WITHIN: Duration = Duration::from_secs(30);
-/// The key of its file that says how much it remembers.
+/// The configuration key of the route cache size.
 const CACHED: &str = "cached_routes = ";
 
-/// What a router remembers, in the order in which it is measured.
+/// Cache states, in measurement order.
 pub const PHASES: [&str; 4] = ["cold", "warm", "flushed", "off"];
 
-/// What was seen in one phase.
+/// Results of one phase.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Seen {
-    /// What the router remembered.
+    /// The cache state.
     pub phase: &'static str,
     /// When it began.
     pub from_seconds: f64,
-    /// Look-ups that the servers have counted, for each request that the nodes have counted.
+    /// Lookups per request, both counted server-side.
     pub lookups_per_request: f64,
-    /// How long requests took.
+    /// Request latencies.
     #[serde(flatten)]
     pub figures: Figures,
 }
 
-/// What was seen in a second.
+/// Results of one second.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Second {
     /// When it began.
     pub at_seconds: f64,
-    /// How long requests took.
+    /// Request latencies.
     #[serde(flatten)]
     pub figures: Figures,
 }
 
-/// A whole run.
+/// Results of a run.
 #[derive(Debug, Serialize)]
 pub struct Shown {
-    /// Requests a second that were due.
+    /// Offered requests per second.
     pub per_second: f64,
     /// By phase.
     pub phases: Vec<Seen>,
     /// By time.
     pub requests: Vec<Second>,
-    /// Seconds, and look-ups for each request up to then.
+    /// Time in seconds, and lookups per request.
     pub lookups: Vec<(f64, f64)>,
-    /// What has failed, in words.
+    /// Failure messages.
     pub faults: Vec<String>,
 }
 
@@ -92,7 +92,7 @@ pub fn measure(data: &Path, is_quick: bool) -> Result<Shown, BenchError> {
     let config = LocalConfig::measured(data.to_owned());
     let cluster = LocalCluster::start(LocalConfig { processes: true, ..config })?;
     let measured = measure_with(&cluster, data, is_quick);
-    // Reports the first fault, not those that follow from it.
+    // Report the first error, not its consequences.
     let stopped = cluster.stop();
     let shown = measured?;
     stopped?;
@@ -131,7 +131,7 @@ fn measure_with(cluster: &LocalCluster, data: &Path, is_quick: bool) -> Result<S
     Ok(shown(&recording.borrow(), &counting.end()?, lasts, per_second))
 }
 
-/// Makes enough tables for so many partitions; yields how many.
+/// Creates enough tables for `partitions` partitions. Returns the table count.
 async fn make_tables(config: ClientConfig, partitions: u32) -> Result<u32, BenchError> {
     let client = Client::connect(config).await.map_err(BenchError::in_phase(PHASE))?;
     let count = partitions.div_ceil(tables::make_first(&client, TABLES).await?);
@@ -156,7 +156,7 @@ async fn under_load(
         ended.map_err(BenchError::in_phase(PHASE))
     };
     let phases = async {
-        // It has just started, and remembers more and more.
+        // The router has just started, and its cache is warming up.
         sleep_until((began + lasts * 2).into()).await;
         let before = router.remember("0").await?;
         sleep(FORGETTING).await;
@@ -177,7 +177,7 @@ struct Router {
 }
 
 impl Router {
-    /// Ends it, and waits until it has been started again and answers.
+    /// Restarts the router and waits until it responds.
     async fn start_anew(&self, gets: &Gets) -> Result<(), BenchError> {
         let pid = || fs::read_to_string(&self.pid_file).unwrap_or_default();
         let former = pid();
@@ -193,10 +193,10 @@ impl Router {
         }
     }
 
-    /// Has it remember so many ways from now on; yields how many it did before.
+    /// Sets the route cache size and returns the previous one.
     async fn remember(&self, ways: &str) -> Result<String, BenchError> {
         let (file, pid_file, ways) = (self.file.clone(), self.pid_file.clone(), ways.to_owned());
-        // On a thread of its own, so that the load keeps its pace.
+        // On another thread, to avoid stalling the load.
         let told = spawn_blocking(move || {
             let text = fs::read_to_string(&file).map_err(|error| error.to_string())?;
             let (text, before) =
@@ -209,7 +209,7 @@ impl Router {
     }
 }
 
-/// A router's file that lets it remember so many ways, and how many it did before.
+/// Returns the router configuration with a new cache size, and the previous size.
 fn with_ways(text: &str, ways: &str) -> Option<(String, String)> {
     let line = text.lines().find(|line| line.starts_with(CACHED))?;
     Some((text.replace(line, &format!("{CACHED}{ways}")), line[CACHED.len()..].to_owned()))
@@ -259,7 +259,7 @@ mod tests {
             let ended = generator::Ended { kind: 0, result: Ok(()) };
             recording.end(second(at), Duration::from_millis(1 + at), ended);
         }
-        // In the third phase each request asks twice.
+        // In the third phase each request causes two lookups.
         let lookups = [0, 10, 20, 30, 40, 60, 70, 80];
         let count = |(at, lookups): (u64, u64)| Count { at: second(at), requests: 10 * at, lookups };
         let counts: Vec<Count> = (0..).zip(lookups).map(count).collect();

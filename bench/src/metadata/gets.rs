@@ -1,6 +1,6 @@
-//! Clients of the DynamoDB API that get items all over many tables.
+//! GetItem load across many tables.
 //!
-//! The tables are empty: the way to a key is the same, whether there is an item or not.
+//! The tables are empty, since routing does not depend on whether an item exists.
 
 use super::PHASE;
 use crate::error::BenchError;
@@ -22,21 +22,21 @@ use tokio::time::timeout;
 
 const SEED: u64 = 28;
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// Requests in flight while it is measured how many the machine carries, and for how long.
+/// Concurrency and duration for measuring peak throughput.
 const SATURATING: usize = 64;
 const SATURATED_FOR: Duration = Duration::from_secs(5);
 
-/// The requests, and connections that are free.
+/// Request templates and idle connections.
 pub struct Gets {
     router: SocketAddr,
-    /// One for each table, with a mark for the key.
+    /// One per table, with a key placeholder.
     requests: RefCell<Vec<Template>>,
     random: RefCell<Random>,
     idle: RefCell<Vec<TcpStream>>,
 }
 
 impl Gets {
-    /// Gets from so many tables, whose names begin like this.
+    /// Creates a workload over `tables` tables with this name prefix.
     pub fn new(router: SocketAddr, prefix: &str, tables: u32) -> Gets {
         let request = |number: u32| {
             let name = tables::name(prefix, number);
@@ -53,10 +53,10 @@ impl Gets {
         }
     }
 
-    /// Gets any item.
+    /// Gets a random item.
     ///
     /// # Errors
-    /// If there is no answer, or a refusal.
+    /// If the request fails or is rejected.
     pub async fn get(&self) -> Result<(), Fault> {
         let request = {
             let (mut requests, mut random) = (self.requests.borrow_mut(), self.random.borrow_mut());
@@ -87,12 +87,12 @@ impl Gets {
         }
     }
 
-    /// Forgets all connections, for a router that has been started anew.
+    /// Drops all connections after a router restart.
     pub fn forget_connections(&self) {
         self.idle.borrow_mut().clear();
     }
 
-    /// Measures how many gets a second the machine carries.
+    /// Measures peak gets per second.
     ///
     /// # Errors
     /// If one of them fails.
@@ -106,13 +106,13 @@ impl Gets {
     }
 }
 
-/// Sends a request; yields whether it was carried out, and the answer.
+/// Sends a request and reads the response into `answer`. Returns whether it succeeded.
 async fn ask(stream: &mut TcpStream, request: &[u8], answer: &mut Vec<u8>) -> io::Result<bool> {
     stream.write_all(request).await?;
     Ok(http::read_answer(stream, answer).await?.is_ok)
 }
 
-/// Whether the router has ended a connection that nobody had used for long. Then there is another one, as with any client.
+/// Whether the router closed an idle connection. The caller then uses another, like any client.
 fn was_ended(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
 }

@@ -1,4 +1,4 @@
-//! The map of partitions by itself, without a network: the memory that it takes, and how fast it answers.
+//! Memory use and speed of the route map, without a network.
 
 use super::world::{World, name, table_id};
 use crate::random::Random;
@@ -17,43 +17,43 @@ use std::time::{Duration, Instant};
 /// Sizes of maps that are measured; a quick run measures the first ones.
 const SIZES: [u64; 4] = [10_000, 100_000, 1_000_000, 10_000_000];
 const QUICK_SIZES: usize = 2;
-/// The size that the aims are about.
+/// The size that the goals apply to.
 const AIMED_AT: u64 = 1_000_000;
 const BYTES_MAX: f64 = 64.0;
 const OWNER_NS_MAX: f64 = 1_000.0;
 const LOOKUPS_MIN: f64 = 1_000_000.0;
-/// Look-ups of one frame.
+/// Lookups per frame.
 pub const BATCH: usize = 16;
-/// Different frames that are asked in turn.
+/// Distinct frames to cycle through.
 const FRAMES: usize = 1_024;
-/// Different keys whose owners are sought in turn.
+/// Distinct keys to cycle through.
 const KEYS: usize = 16_384;
 const CHANGES: u64 = 10_000;
 const LASTS: Duration = Duration::from_millis(500);
 const SEED: u64 = 28;
-/// So many bytes a partition are expected before any were measured.
+/// Initial estimate of bytes per partition.
 const BYTES_EXPECTED: f64 = 500.0;
-/// The part of the free memory that two maps may take.
+/// Fraction of free memory that two maps may use.
 const FREE_PART: f64 = 0.7;
 
-/// What was measured of a map.
+/// Results for one map size.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Figures {
     /// How many partitions it has.
     pub partitions: u64,
-    /// Memory that each takes.
+    /// Memory per partition.
     pub bytes_each: f64,
-    /// Look-ups of requests that one core answers, in batches.
+    /// Batched lookups per second on one core.
     pub lookups_per_second: f64,
     /// How long it takes to find the partition of a key, in nanoseconds.
     pub owner_ns: f64,
-    /// How long it takes to take in the news of a leader, in nanoseconds.
+    /// Time to apply a leader update, in nanoseconds.
     pub change_ns: f64,
-    /// How long it takes to make another map equal, from nothing, in seconds.
+    /// Time to synchronize an empty map, in seconds.
     pub equal_seconds: f64,
 }
 
-/// Measures maps of rising sizes, as far as there is memory for them.
+/// Measures increasing map sizes while memory allows.
 pub fn measure(is_quick: bool) -> Vec<Figures> {
     let sizes = if is_quick { &SIZES[..QUICK_SIZES] } else { &SIZES[..] };
     let (mut all, mut bytes_each) = (Vec::new(), BYTES_EXPECTED);
@@ -71,7 +71,7 @@ pub fn measure(is_quick: bool) -> Vec<Figures> {
     all
 }
 
-/// What is aimed at, by the map of a million partitions, or else by the largest one.
+/// The goals, evaluated at a million partitions or else on the largest map.
 pub fn aims(all: &[Figures]) -> Vec<Aim> {
     let judged = all.iter().find(|figures| figures.partitions == AIMED_AT).or(all.last());
     let Some(figures) = judged else { return Vec::new() };
@@ -109,7 +109,7 @@ fn measure_one(world: World) -> Figures {
     Figures { partitions, bytes_each, lookups_per_second, owner_ns, change_ns, equal_seconds }
 }
 
-/// How often this is done in a second; it does so many things at once.
+/// Operations per second, where each call of `work` does `at_once`.
 fn rate(at_once: usize, mut work: impl FnMut()) -> f64 {
     let (began, mut done) = (Instant::now(), 0);
     while began.elapsed() < LASTS {
@@ -130,7 +130,7 @@ fn lookups_per_second(map: &Map, world: World) -> f64 {
     })
 }
 
-/// A frame that asks for the partitions of any keys.
+/// A lookup frame for random keys.
 fn questions(world: World, random: &mut Random) -> Frame {
     let keys: Vec<(String, [u8; 8])> = (0..BATCH)
         .map(|_| {
@@ -142,7 +142,7 @@ fn questions(world: World, random: &mut Random) -> Frame {
     frame::open(request(asked, 1)).expect("it was sealed here")
 }
 
-/// Asks for the partitions of these keys, each of a table.
+/// Encodes a lookup request for these tables and keys.
 pub fn request<'a>(keys: impl Iterator<Item = (&'a str, &'a [u8])>, request_id: u64) -> Bytes {
     let asked = keys.map(|(table, key)| LookUp { table, sought: Sought::Owner, key }).collect();
     encode(&LookUps { is_sure: false, asked }, request_id, 0)
@@ -159,7 +159,7 @@ fn owner_ns(map: &Map, world: World) -> f64 {
     1e9 / per_second
 }
 
-/// What leaders say after an election in many groups.
+/// Times leader updates, as after elections in many groups.
 fn change_ns(map: &mut Map, world: World) -> f64 {
     let (all, changes) = (world.partitions(), CHANGES.min(world.partitions()));
     let changed = |at: u64| -> Whereabouts {
@@ -177,7 +177,7 @@ fn change_ns(map: &mut Map, world: World) -> f64 {
     took.as_nanos() as f64 / told.len() as f64
 }
 
-/// Makes a second map, as a server does that starts.
+/// Times synchronizing a second map, as at server startup.
 fn equal_seconds(map: &Map) -> f64 {
     let (began, mut other) = (Instant::now(), Map::new());
     for part in [MapPart::Rows, MapPart::Routes, MapPart::Words] {
@@ -190,7 +190,7 @@ fn equal_seconds(map: &Map) -> f64 {
     began.elapsed().as_secs_f64()
 }
 
-/// Memory that programs can still have; nothing if the kernel does not say.
+/// Available memory, if the kernel reports it.
 fn free_bytes() -> Option<f64> {
     let all = fs::read_to_string("/proc/meminfo").ok()?;
     let line = all.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;

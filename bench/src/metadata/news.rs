@@ -1,7 +1,7 @@
-//! How long it takes until every metadata server knows of a new table, of a split, and of a new leader.
+//! Propagation delay of a new table, a split and a new leader to all metadata servers.
 //!
-//! The servers are asked without a pause. A figure is the time from when the cluster itself says that something is so until
-//! the last server says it too.
+//! The servers are polled continuously. The delay runs from when the cluster reports the change until the last server
+//! does.
 
 use super::{PHASE, until};
 use crate::error::BenchError;
@@ -27,25 +27,25 @@ const LED_TABLE: &str = "led";
 const WRITERS: usize = 16;
 const KEYS: usize = 1_000;
 const REFUSED_PAUSE: Duration = Duration::from_millis(5);
-/// A partition is split after half a minute of heat, if the cluster has nothing else to do.
+/// An otherwise idle cluster splits a partition that has been hot for 30 seconds.
 const SPLIT_WITHIN: Duration = Duration::from_secs(120);
-/// An election takes less. Until then each write is tried for so long.
+/// Timeout for the election, and for each write during it.
 const LED_WITHIN: Duration = Duration::from_secs(30);
 const TRIED_FOR: Duration = Duration::from_millis(200);
 const KNOWN_WITHIN: Duration = Duration::from_secs(30);
 
-/// Milliseconds until every server knows something.
+/// Propagation delays in milliseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct News {
-    /// A new table, from the answer to CreateTable on.
+    /// A new table, from the CreateTable response.
     pub table: f64,
-    /// The halves of a partition, from when the catalogue has them; a quick run does without.
+    /// Child partitions, from when the catalogue lists them. Skipped in a quick run.
     pub split: Option<f64>,
-    /// The new leader of a partition whose former one was stopped, from when writes go on.
+    /// A new leader after the old one is stopped, from when writes resume.
     pub leader: f64,
 }
 
-/// Measures it on a cluster whose partitions may take little, so that one is soon split.
+/// Measures the delays. The cluster needs a low partition throughput limit, so that it splits soon.
 ///
 /// # Errors
 /// See [`BenchError`].
@@ -78,7 +78,7 @@ struct Watched {
 }
 
 impl Watched {
-    /// Milliseconds until all servers say something about the partition of a key.
+    /// Milliseconds until the key's route satisfies a predicate on all servers.
     async fn until_known(
         &self,
         table: &str,
@@ -139,7 +139,7 @@ impl Watched {
         let replicas = self.owner(LED_TABLE, &key).await?.replicas;
         let leader = replicas.iter().find(|replica| replica.state.is_ok_and_leads());
         let former = leader.ok_or_else(|| late("a partition has no leader", LED_WITHIN))?.node;
-        // It hands over at once, and says so to its clients.
+        // The node transfers leadership immediately and redirects its clients.
         send("TERM", &cluster.pid_file(former.0))?;
         if until(LED_WITHIN, &is_written).await.is_none() {
             return Err(late("no other node takes writes", LED_WITHIN));
@@ -148,7 +148,7 @@ impl Watched {
         self.until_known(LED_TABLE, &key, is_elsewhere).await
     }
 
-    /// Makes a table, and waits until it can be used.
+    /// Creates a table and waits until it is active.
     async fn make(&self, name: &str) -> Result<Arc<TableRow>, BenchError> {
         tables::make_one(&self.client, CreateTable::new(name, items::schema())).await?;
         self.client.table(name).await.map_err(BenchError::in_phase(PHASE))
@@ -175,7 +175,7 @@ fn late(what: &str, patience: Duration) -> BenchError {
     BenchError::Phase { phase: PHASE, reason: format!("{what} after {patience:?}") }
 }
 
-/// Tasks that write. They end when this is dropped.
+/// Writer tasks, cancelled on drop.
 struct Writers(Vec<JoinHandle<()>>);
 
 impl Writers {
@@ -187,7 +187,7 @@ impl Writers {
                 let mut item = items::encoded_item();
                 for number in numbers.iter().cycle().skip(writer * KEYS / WRITERS) {
                     let key = items::encoded_key(*number);
-                    // Some are refused, because the partition takes all that it may.
+                    // Some puts are throttled, because the partition is at its limit.
                     if client.put_encoded(&table, &key, item.fill(*number, 0), false).await.is_err() {
                         sleep(REFUSED_PAUSE).await;
                     }

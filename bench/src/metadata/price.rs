@@ -1,5 +1,5 @@
-//! What it costs that each request asks for its way: GetItem over HTTP, 64 in flight, beside an earlier program whose
-//! routers knew all ways beforehand. Clients, router and nodes share the processors of this machine.
+//! The throughput cost of per-request route lookups: GetItem over HTTP with 64 in flight, against an earlier build
+//! whose routers preloaded all routes. Clients, router and nodes share this machine's CPUs.
 
 use crate::error::BenchError;
 use crate::native::Access;
@@ -8,10 +8,10 @@ use crate::report::Aim;
 use std::path::Path;
 
 const CONNECTIONS: u32 = 64;
-/// What is left of the earlier throughput at least.
+/// Minimum throughput relative to the earlier build.
 const LEFT_MIN: f64 = 0.90;
 
-/// Measures both programs in turn.
+/// Measures both builds alternately.
 ///
 /// # Errors
 /// See [`BenchError`].
@@ -20,7 +20,7 @@ pub fn measure(against: &Path, data: Option<&Path>) -> Result<Compared, BenchErr
     sides.compare(Access::Get, CONNECTIONS, Done::per_second)
 }
 
-/// What is aimed at.
+/// The performance goal.
 pub fn aim(Compared { before, now, ratio, low, high }: Compared) -> Aim {
     let name = format!(
         "GetItem over HTTP/s at {CONNECTIONS} in flight: {now:.0}, before {before:.0}, ratio {ratio:.3} ({low:.3} to \

@@ -1,6 +1,6 @@
-//! Look-ups over the network: a metadata server that is a process of its own, and one core that asks it.
+//! Lookups over QUIC, from one core to a dedicated metadata server process.
 //!
-//! The questions are encoded before, and of the answers only the kind is looked at. So the server is what is measured.
+//! To measure only the server, requests are pre-encoded and just the kind of each response is checked.
 
 use super::PHASE;
 use super::map::{BATCH, request};
@@ -29,7 +29,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::task::LocalSet;
 
-/// What the names of its tables begin with.
+/// Table name prefix.
 const TABLES: &str = "looked-up";
 /// Different frames that are sent in turn.
 const FRAMES: usize = 1_024;
@@ -40,21 +40,21 @@ const LASTS: Duration = Duration::from_secs(3);
 const SEED: u64 = 28;
 const LOOKUPS_MIN: f64 = 600_000.0;
 
-/// What a server answers.
+/// A server's lookup throughput.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Answered {
-    /// Look-ups a second.
+    /// Lookups per second.
     pub per_second: f64,
-    /// Bytes of an answer for each of its look-ups.
+    /// Response bytes per lookup.
     pub bytes_each: f64,
 }
 
-/// The same by what the frames ask for.
+/// Throughput by request shape.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Figures {
-    /// All look-ups of a frame are about one table.
+    /// All lookups in a frame are for one table.
     pub of_one_table: Answered,
-    /// Each of them is about another one.
+    /// Each lookup is for a different table.
     pub of_many_tables: Answered,
 }
 
@@ -73,7 +73,7 @@ pub fn measure(cluster: &LocalCluster) -> Result<Figures, BenchError> {
     Ok(figures)
 }
 
-/// What is aimed at.
+/// The performance goal.
 pub fn aim(figures: Figures) -> Aim {
     let name = format!("look-ups a second over QUIC, {BATCH} a frame, at least");
     Aim::at_least(name, figures.of_one_table.per_second, LOOKUPS_MIN)
@@ -104,7 +104,7 @@ fn ask_both(cluster: &LocalCluster) -> Result<Figures, BenchError> {
     Ok(Figures { of_one_table: of_tables(1)?, of_many_tables: of_tables(BATCH)? })
 }
 
-/// Makes the tables; yields where the server is.
+/// Creates the tables and returns the server's address.
 fn prepare(cluster: &LocalCluster) -> Result<SocketAddr, BenchError> {
     let config = native::config(&cluster.client_file())?;
     load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(LocalSet::new().run_until(async {
@@ -119,7 +119,7 @@ fn prepare(cluster: &LocalCluster) -> Result<SocketAddr, BenchError> {
     }))
 }
 
-/// Frames whose look-ups are spread over so many tables.
+/// Frames whose lookups are spread over `tables` tables.
 fn frames(tables: usize) -> Vec<Bytes> {
     let mut random = Random(SEED);
     let names: Vec<String> = (0..tables).map(|number| tables::name(TABLES, number as u32)).collect();
@@ -133,7 +133,7 @@ fn frames(tables: usize) -> Vec<Bytes> {
         .collect()
 }
 
-/// What has come back so far.
+/// Response counters.
 #[derive(Default)]
 struct Heard {
     frames: Cell<u64>,
@@ -141,7 +141,7 @@ struct Heard {
     fault: RefCell<Option<String>>,
 }
 
-/// Sends the next frame for each answer.
+/// Sends the next frame on each response.
 struct Asker {
     heard: Rc<Heard>,
     frames: Vec<Bytes>,

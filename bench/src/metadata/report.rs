@@ -1,4 +1,4 @@
-//! All figures of a run: for programs, as a picture, and beside what is aimed at.
+//! A run's results as JSON, as a plot, and against the goals.
 
 use super::flush::{PHASES, Second, Seen, Shown};
 use super::map::{self, Figures};
@@ -11,9 +11,9 @@ use crate::report::Aim;
 use serde::Serialize;
 use std::path::Path;
 
-/// How far look-ups a request may be from one.
+/// Allowed deviation from one lookup per request.
 const OFF_MAX: f64 = 0.01;
-/// The 99th percentile after everything was forgotten, as a multiple of that before.
+/// p99 after the cache flush, relative to before.
 const P99_RATIO_MAX: f64 = 1.1;
 const WARM: &str = "warm";
 const FLUSHED: &str = "flushed";
@@ -23,12 +23,12 @@ const FLUSHED: &str = "flushed";
 pub struct Report {
     processors: usize,
     lookups_per_request: LookupsPerRequest,
-    /// The 99th percentile after everything was forgotten, as a multiple of that before.
+    /// p99 after the cache flush, relative to before.
     p99_ratio: f64,
     map: Vec<Figures>,
     quic_lookups_per_second: f64,
     news_ms: News,
-    /// What is left of an earlier program's throughput.
+    /// Throughput relative to an earlier build.
     price: Option<f64>,
     aims: Vec<Aim>,
     /// Frames whose look-ups are about one table, and about many.
@@ -36,7 +36,7 @@ pub struct Report {
     flush: Shown,
 }
 
-/// By what the router remembered.
+/// Lookups per request, by cache state.
 #[derive(Clone, Copy, Debug, Serialize)]
 struct LookupsPerRequest {
     warm: f64,
@@ -45,23 +45,23 @@ struct LookupsPerRequest {
     off: f64,
 }
 
-/// What was measured, part by part.
+/// The results of each measurement.
 #[derive(Debug)]
 pub struct Measured {
     /// The maps in memory.
     pub maps: Vec<Figures>,
     /// A server over the network.
     pub quic: quic::Figures,
-    /// How fast servers hear of changes.
+    /// Propagation delays.
     pub news: News,
     /// Requests through a router.
     pub flush: Shown,
-    /// The throughput beside an earlier program, if there is one.
+    /// Throughput against an earlier build, if given.
     pub price: Option<Compared>,
 }
 
 impl Report {
-    /// Puts it together.
+    /// Assembles the report.
     pub fn new(measured: Measured) -> Report {
         let Measured { maps, quic, news, flush, price } = measured;
         let seen = |phase: &str| flush.phases.iter().find(|seen| seen.phase == phase);
@@ -93,12 +93,12 @@ impl Report {
         }
     }
 
-    /// The aims, each beside what was measured.
+    /// The goals with their measured values.
     pub fn aims(&self) -> &[Aim] {
         &self.aims
     }
 
-    /// What must never be, however slow the machine is: that requests fail, or ask more or less than once.
+    /// Failures that a slow machine does not excuse: failed requests, or other than one lookup per request.
     pub fn failures(&self) -> Vec<String> {
         let is_wrong = |aim: &&Aim| !aim.met;
         let wrong = self.aims[..PHASES.len()].iter().filter(is_wrong).map(ToString::to_string);
@@ -146,7 +146,7 @@ impl Report {
     }
 }
 
-/// What a router remembers in a phase, for a person.
+/// Describes a phase's cache state.
 fn described(phase: &str) -> &'static str {
     match phase {
         "cold" => "the router has just started",

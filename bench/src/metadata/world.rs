@@ -1,5 +1,5 @@
-//! A made-up cluster of any size, as the rows of its catalogue: tables of the same number of partitions, each with three
-//! copies, on nodes in three zones.
+//! A synthetic catalogue of any size: tables with equal partition counts, and three replicas per partition across three
+//! zones.
 
 use crate::items;
 use crate::random::Random;
@@ -15,19 +15,19 @@ const OF_TABLE: u64 = 100;
 const ZONES: u32 = 3;
 const NODES_OF_ZONE: u32 = 100;
 const SHARDS: u16 = 8;
-/// Ids of tables and partitions are given in one row.
+/// Table and partition ids share one sequence.
 const IDS_OF_TABLE: u64 = OF_TABLE + 1;
 /// Distance between the lower bounds of a table's partitions.
 const STEP: u64 = u64::MAX / OF_TABLE + 1;
 
-/// So many tables.
+/// A synthetic cluster, defined by its table count.
 #[derive(Clone, Copy, Debug)]
 pub struct World {
     tables: u64,
 }
 
 impl World {
-    /// One of so many partitions, or a few less.
+    /// Creates a cluster of `partitions` partitions, rounded down to whole tables.
     pub fn of(partitions: u64) -> World {
         World { tables: (partitions / OF_TABLE).max(1) }
     }
@@ -57,12 +57,12 @@ impl World {
         map
     }
 
-    /// A partition by its number among all: its table, and its least key.
+    /// The table and lower bound of the partition with this global index.
     pub fn partition(self, number: u64) -> (TableId, Vec<u8>) {
         (table_id(number / OF_TABLE % self.tables), lower(number % OF_TABLE))
     }
 
-    /// A key anywhere, with the number of its table.
+    /// A random table index and key.
     pub fn key(self, random: &mut Random) -> (u64, [u8; 8]) {
         (random.below(self.tables), random.draw().to_be_bytes())
     }
@@ -85,7 +85,7 @@ fn lower(at: u64) -> Vec<u8> {
 fn partition(table: TableId, at: u64) -> PartitionRow {
     let id = table.0 + 1 + at;
     let seat = |zone: u32| {
-        // Another node for each partition, and in each zone another order of them.
+        // Vary the node by partition and by zone.
         let turn = Random(id ^ u64::from(zone) << 60).draw();
         let node = NodeId(1 + zone * NODES_OF_ZONE + (turn % u64::from(NODES_OF_ZONE)) as u32);
         let place = Place { node, shard: ShardId((turn >> 32) as u16 % SHARDS) };

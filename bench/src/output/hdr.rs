@@ -1,6 +1,6 @@
-//! All latencies of a load, in the log format of HdrHistogram: a line for each second and operation, written as it comes.
+//! Streams latencies to an HdrHistogram log, one line per second and operation kind.
 //!
-//! Source: `HistogramLogWriter` of HdrHistogram, format 1.3. Histograms are in its format V2, deflated.
+//! Source: HdrHistogram's `HistogramLogWriter`, format 1.3. Histograms use the deflated V2 encoding.
 
 use crate::error::BenchError;
 use evenkeel_load::Interval;
@@ -15,7 +15,7 @@ const HEAD: &str = "#[Histogram log format version 1.3]\n\
                     #Nanoseconds from the moment when an operation was due to its end, warm-up left out\n\
                     \"StartTimestamp\",\"Interval_Length\",\"Interval_Max\",\"Interval_Compressed_Histogram\"\n";
 
-/// A log that grows.
+/// An append-only histogram log.
 pub(super) struct HdrLog {
     path: PathBuf,
     file: File,
@@ -23,7 +23,7 @@ pub(super) struct HdrLog {
 }
 
 impl HdrLog {
-    /// Begins a new file.
+    /// Creates the file.
     ///
     /// # Errors
     /// It cannot be written.
@@ -34,7 +34,7 @@ impl HdrLog {
         Ok(HdrLog { path: path.to_owned(), file, serializer: V2DeflateSerializer::new() })
     }
 
-    /// Adds what has ended. Its moments count from the beginning of the load.
+    /// Appends an interval, whose times are relative to the start of the load.
     ///
     /// # Errors
     /// The file cannot be written any more.

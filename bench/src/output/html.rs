@@ -9,10 +9,10 @@ use evenkeel_report::html::{document, escape};
 use evenkeel_units::date::date;
 use std::collections::BTreeSet;
 
-/// The page.
+/// Renders the page.
 ///
 /// # Errors
-/// A picture cannot be drawn.
+/// If a plot cannot be drawn.
 pub(super) fn page(results: &Results) -> Result<String, BenchError> {
     let target = escape(&printable(&results.target));
     let steps: String = results.steps.iter().map(step).collect();
@@ -53,7 +53,7 @@ fn words<'a>(rows: impl Iterator<Item = (&'a str, String)>) -> String {
         .collect()
 }
 
-/// A picture for each kind of operation: of one step both latencies, of several steps those from when operations were due.
+/// One plot per operation kind: latency from the scheduled start, plus service time if there is only one step.
 fn distributions(steps: &[Step]) -> Result<String, BenchError> {
     let kinds: BTreeSet<Kind> = steps.iter().flat_map(|step| step.curves.keys().copied()).collect();
     let mut pictures = String::new();
@@ -74,7 +74,7 @@ fn distributions(steps: &[Step]) -> Result<String, BenchError> {
     Ok(pictures)
 }
 
-/// The latencies from when operations were due in one picture, a line for each kind of operation in each step.
+/// Plots latency from the scheduled start, with one line per operation kind and step.
 ///
 /// # Errors
 /// It cannot be drawn.
@@ -92,7 +92,7 @@ pub(super) fn picture(results: &Results) -> Result<String, BenchError> {
     Ok(plot::distribution("latencies by percentile", "us", &series)?)
 }
 
-/// Rates and percentiles below each other, a line for each kind of operation.
+/// Stacked plots of rates and percentiles, with one line per operation kind.
 fn over_time(results: &Results) -> Result<String, BenchError> {
     let kinds: BTreeSet<Kind> =
         results.turns.iter().flat_map(|turn| turn.operations.keys().copied()).collect();
@@ -119,7 +119,7 @@ fn over_time(results: &Results) -> Result<String, BenchError> {
     Ok(plot::timelines_svg(&panels, &spans(results))?)
 }
 
-/// When it warmed up, and the steps if there are several.
+/// Spans for the warm-up, and for the steps if there are several.
 fn spans(results: &Results) -> Vec<Span> {
     let label = |turn: &Turn| match turn.step {
         None => Some("warm-up".to_owned()),
@@ -145,7 +145,7 @@ mod tests {
     use evenkeel_load::{Fault, FaultKind, Interval, Pace, Stretch};
     use std::time::Duration;
 
-    /// A warm-up and so many steps, of a second each. The target says this, whatever it is asked.
+    /// A warm-up and `steps` steps of one second each. All text from the target is `said`.
     fn example(steps: usize, said: &str) -> Results {
         let second = Duration::from_secs(1);
         let stretch = |number: usize| {

@@ -1,4 +1,4 @@
-//! How a load goes on, a line a second. After a minute it is a line a minute, so that a run of days can be read.
+//! Progress lines: one per second, then one per minute after the first minute, to keep long runs readable.
 
 use crate::results::report::us;
 use crate::results::{Figures, Setup, figures};
@@ -7,15 +7,15 @@ use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Makes lines of what has ended.
+/// Formats intervals as progress lines.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
-    /// What no line has told yet.
+    /// Results not yet printed.
     gathered: Option<Interval>,
 }
 
 impl Lines {
-    /// The lines that are due when this has ended.
+    /// Adds an interval and returns the lines to print.
     pub(super) fn next(&mut self, setup: &Setup, interval: &Interval) -> Vec<String> {
         let mut lines = Vec::new();
         let mut gathered = match self.gathered.take() {
@@ -91,7 +91,7 @@ mod tests {
         let told: Vec<usize> =
             (1..130).zip(counts).filter(|(_, count)| *count > 0).map(|(at, _)| at).collect();
         assert_eq!(told, (1..60).chain([119]).collect::<Vec<_>>());
-        // What the last minute had is told before the next stretch.
+        // The partial last minute is printed before the next stage.
         let last = next(1, 130);
         assert_eq!(last.len(), 2, "{last:?}");
         assert!(last[0].starts_with("   130 s  get 1/s") && last[0].ends_with("10 failed"), "{last:?}");

@@ -1,4 +1,4 @@
-//! How a load goes on, on a terminal: some lines that are drawn again each second.
+//! A terminal progress display, redrawn every second.
 
 use crate::results::report::us;
 use crate::results::{Figures, Percentiles, figures};
@@ -6,26 +6,25 @@ use console::Term;
 use evenkeel_load::Interval;
 use std::io;
 
-/// The rows have this many. A terminal with fewer would cut figures off.
+/// The row width. A narrower terminal would truncate values.
 const COLUMNS_MIN: u16 = 80;
 
-/// A part of a terminal.
+/// A redrawable region of the terminal.
 pub(super) struct Live {
     terminal: Term,
-    /// Lines that are there now.
+    /// Lines currently displayed.
     drawn: usize,
 }
 
 impl Live {
-    /// Takes the terminal of standard error, if it is one that can draw again and is wide enough.
+    /// Uses stderr if it is a terminal that supports redrawing and is wide enough.
     pub(super) fn new() -> Option<Live> {
         let terminal = Term::buffered_stderr();
         let is_wide = terminal.size().1 >= COLUMNS_MIN;
         (terminal.is_term() && !console::is_dumb() && is_wide).then_some(Live { terminal, drawn: 0 })
     }
 
-    /// Draws these lines in place of the last ones, as far as there is room. Somebody may close the terminal; the load
-    /// goes on.
+    /// Replaces the displayed lines, clipped to the terminal. The load continues if the terminal is closed.
     pub(super) fn draw(&mut self, lines: &[String]) {
         drop(self.try_draw(lines));
     }
@@ -42,7 +41,7 @@ impl Live {
     }
 }
 
-/// What there is to see: the last second, and the stretch so far.
+/// Formats the last second and the stage so far.
 pub(super) fn lines(title: &str, last: &Interval, so_far: &Interval, in_flight: u64) -> Vec<String> {
     let seconds = so_far.until.saturating_sub(so_far.from).as_secs_f64();
     let mut lines = vec![format!("{title}, after {seconds:.0} s")];

@@ -1,7 +1,6 @@
-//! Other systems, each run by a process of the package `bench/replicated-peers`, measured in turn with ours.
+//! Peer systems, each run by a `bench/replicated-peers` process and measured alternately with ours.
 //!
-//! A system that cannot be run, or fails later, is left out from then on, and the report says why.
-//! Ours are measured anyway.
+//! A system that fails to start, or fails later, is skipped from then on, and the report gives the reason.
 
 use super::exchange::{Load, Ready, System};
 use super::process::{MANIFEST, Process};
@@ -10,7 +9,7 @@ use crate::tally::Measured;
 use std::path::Path;
 use std::process::Command;
 
-/// All systems: the ones that run, and why the others do not.
+/// Each peer system, or the reason it is not running.
 pub(super) struct Peers(Vec<(System, Result<Peer, String>)>);
 
 impl Peers {
@@ -26,7 +25,7 @@ impl Peers {
         Peers(System::ALL.into_iter().map(|system| (system, start(system))).collect())
     }
 
-    /// Measures puts; yields nothing if the system does not run, or no longer runs.
+    /// Measures puts; `None` if the system is not running.
     pub(super) fn measure(&mut self, system: System, load: Load) -> Option<Measured> {
         let (_, peer) = self.0.iter_mut().find(|(other, _)| *other == system)?;
         match peer.as_mut().ok()?.measure(load) {
@@ -38,7 +37,7 @@ impl Peers {
         }
     }
 
-    /// Ends them; yields how each was set up, or why it was not run.
+    /// Stops all systems. Returns each one's configuration, or why it was skipped.
     pub(super) fn stop(self) -> Vec<(System, Result<String, String>)> {
         let about =
             |(system, peer): (System, Result<Peer, String>)| (system, peer.map(|peer| peer.about.clone()));
@@ -46,7 +45,7 @@ impl Peers {
     }
 }
 
-/// A system that runs; it ends when this is dropped.
+/// A running system, stopped on drop.
 struct Peer {
     about: String,
     process: Process,

@@ -1,4 +1,4 @@
-//! The program of the other systems as a process that communicates in lines of JSON.
+//! The peer runner as a child process that speaks JSON lines.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -9,7 +9,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 /// How to build the program.
 pub(crate) const MANIFEST: &str = "bench/replicated-peers/Cargo.toml";
 
-/// A running process. It ends with its standard input, at the latest when this is dropped.
+/// A child process that exits when its stdin closes, at the latest on drop.
 pub(crate) struct Process {
     child: Child,
     /// Closing it ends the process.
@@ -18,18 +18,17 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts it.
+    /// Spawns the process.
     ///
     /// # Errors
-    /// Why that is not possible.
+    /// If spawning fails.
     pub(crate) fn start(command: &mut Command) -> Result<Process, String> {
         let program = command.get_program().to_string_lossy().into_owned();
         let spawned = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            // A process group of its own, so that the terminal's signals do not reach it and it
-            // ends in order.
+            // A separate process group shields it from terminal signals, so it shuts down cleanly.
             .process_group(0)
             .spawn();
         let mut child = spawned.map_err(|error| format!("{program}: {error}"))?;
@@ -38,25 +37,25 @@ impl Process {
         Ok(Process { child, input, output: BufReader::new(output) })
     }
 
-    /// Tells it something.
+    /// Sends a message.
     ///
     /// # Errors
-    /// Why it does not listen.
+    /// If the write fails.
     pub(crate) fn say(&mut self, what: &impl Serialize) -> Result<(), String> {
         let line = serde_json::to_string(what).map_err(|error| error.to_string())?;
         let input = self.input.as_mut().ok_or("interrupted")?;
         writeln!(input, "{line}").map_err(|error| self.last_words(&error.to_string()))
     }
 
-    /// Waits for what it says next.
+    /// Receives the next message.
     ///
     /// # Errors
-    /// Why it says nothing, or nothing that makes sense.
+    /// On EOF or a malformed message.
     pub(crate) fn hear<T: DeserializeOwned>(&mut self) -> Result<T, String> {
         self.line()?.ok_or_else(|| self.last_words("the process exited"))
     }
 
-    /// The same, for a process that may end in order instead: then it yields nothing.
+    /// Like `hear`, but returns `None` on a clean exit.
     ///
     /// # Errors
     /// As [`Process::hear`].
@@ -81,17 +80,17 @@ impl Process {
         }
     }
 
-    /// Tells it to end. It may still have something to say.
+    /// Requests shutdown. More messages may follow.
     pub(crate) fn end(&mut self) {
         self.input = None;
     }
 
-    /// What the process said about its end, or else what was observed.
+    /// The process's error output, or else `seen`.
     fn last_words(&mut self, seen: &str) -> String {
         self.input = None;
         let mut said = String::new();
         if let Some(mut errors) = self.child.stderr.take() {
-            // If reading fails, the part that was read has to do.
+            // On a read error, use the partial output.
             let _ = errors.read_to_string(&mut said);
         }
         match said.trim() {
@@ -104,7 +103,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         self.input = None;
-        // The process ends by itself; nobody needs its result.
+        // The process exits by itself; its status is not needed.
         let _ = self.child.wait();
     }
 }

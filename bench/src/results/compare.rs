@@ -1,6 +1,6 @@
-//! `evenkeel bench compare`: whether one run was slower than another by more than chance.
+//! `evenkeel bench compare`: tests whether one run is significantly slower than another.
 //!
-//! Turns of the two runs are compared, a second each in all but long runs.
+//! The samples are the runs' time buckets, one second each except in long runs.
 
 mod ratio;
 
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 
-/// Turns that differ in length by more than this factor have different percentiles, whatever was measured.
+/// Percentiles are not comparable if bucket widths differ by more than this factor.
 const TURN_RATIO_MAX: f64 = 1.5;
 
 /// Arguments of `evenkeel bench compare`.
@@ -38,14 +38,14 @@ fn percent(text: &str) -> Result<f64, String> {
     if (0.0..100.0).contains(&percent) { Ok(percent) } else { Err("must be from 0 to 100".to_owned()) }
 }
 
-/// A figure that is compared: whether more of it is better, and where it is found.
+/// A compared metric: its direction and accessor.
 pub(crate) struct Measure {
     pub(crate) name: &'static str,
     pub(crate) is_more_better: bool,
     pub(crate) of: fn(&Figures) -> f64,
 }
 
-/// All that are compared.
+/// All compared metrics.
 pub(crate) const MEASURES: [Measure; 4] = [
     Measure { name: "per second", is_more_better: true, of: |figures| figures.per_second },
     Measure { name: "p50 us", is_more_better: false, of: |figures| figures.intended.p50_us },
@@ -69,19 +69,19 @@ pub fn run(arguments: &CompareArguments) -> Result<(), BenchError> {
     if faults.is_empty() { Ok(()) } else { Err(BenchError::Check { faults }) }
 }
 
-/// Two runs beside each other.
+/// A comparison of two runs.
 #[derive(Debug)]
 struct Comparison {
     rows: Vec<Row>,
-    /// What else was not the same.
+    /// Differences in setup.
     differences: Vec<String>,
 }
 
-/// One figure of both.
+/// One metric of both runs.
 #[derive(Debug)]
 struct Row {
     name: String,
-    /// The medians of all turns.
+    /// Medians over all buckets.
     before: f64,
     after: f64,
     ratio: Ratio,
@@ -114,7 +114,7 @@ impl Comparison {
 }
 
 impl Measure {
-    /// The figure of each turn of a step. Turns without successes have a rate, but no latencies.
+    /// The metric for each bucket of a step. Buckets without successes have a rate but no latency.
     fn of_turns(&self, run: &Results, step: usize, kind: Kind) -> Vec<f64> {
         let turns = run.turns.iter().filter(|turn| turn.step == Some(step));
         let figures = turns.map(|turn| turn.operations.get(&kind).filter(|figures| figures.successes > 0));
@@ -127,7 +127,7 @@ impl Measure {
 }
 
 impl Row {
-    /// Nothing if there was no such figure, or mostly 0 before: then there is nothing to compare with.
+    /// Returns `None` if the metric is absent or its baseline median is 0.
     fn new(name: String, measure: &Measure, [before, after]: [Vec<f64>; 2], threshold: f64) -> Option<Row> {
         let ratio = unpaired(&before, &after);
         let verdict = ratio.verdict(measure.is_more_better, threshold);
@@ -154,7 +154,7 @@ impl fmt::Display for Comparison {
     }
 }
 
-/// What was not the same in two runs, apart from what they measured.
+/// Differences in the setup of two runs.
 fn differences(before: &Results, after: &Results) -> Vec<String> {
     let flags: BTreeSet<&String> = before.settings.keys().chain(after.settings.keys()).collect();
     let setting = |run: &Results, flag: &String| run.settings.get(flag).cloned().unwrap_or_default();
@@ -179,7 +179,7 @@ fn differences(before: &Results, after: &Results) -> Vec<String> {
     differences
 }
 
-/// What a machine is, without what else ran there.
+/// A machine's properties, excluding background load.
 fn facts(environment: &Environment) -> [(&'static str, String); 8] {
     let Environment {
         program, processors, processor, kernel, governor, scheduling, memory_mib, disk, ..
@@ -204,7 +204,7 @@ mod tests {
     use evenkeel_load::Interval;
     use std::time::Duration;
 
-    /// A made-up run of a minute, whose latencies differ by chance and are so many times as long as usual.
+    /// A synthetic one-minute run with noisy latencies, scaled by `slower`.
     fn run(seed: u64, slower: f64) -> Results {
         let mut random = Random(seed);
         let mut about = |middle: f64, percent: f64| {

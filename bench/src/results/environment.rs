@@ -1,5 +1,4 @@
-//! The machine on which a load runs, and what else it does meanwhile. All of it is read from /proc and /sys, and what
-//! cannot be read is left empty.
+//! The load machine and its background load, from /proc and /sys. Unreadable values are left empty.
 
 use super::Environment;
 use crate::machine::{self, Moment};
@@ -8,9 +7,9 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Most programs that are named.
+/// Maximum number of programs listed.
 const OTHERS_MAX: usize = 5;
-/// Programs that take less than this of all processors, in percent, are not worth a word.
+/// Programs below this percentage of all CPUs are omitted.
 const OTHERS_PERCENT_MIN: f64 = 0.1;
 const BYTES_PER_MIB: u64 = 1 << 20;
 /// How /proc writes characters that separate its columns.
@@ -36,12 +35,12 @@ impl Environment {
     }
 }
 
-/// Looks at what else the machine does.
+/// Samples background CPU usage.
 #[derive(Debug)]
 pub(super) struct Watch {
     began: Option<Moment>,
     last: Option<Moment>,
-    /// When the last look was.
+    /// Time of the last sample.
     looked: Instant,
     programs: BTreeMap<u32, Program>,
 }
@@ -50,19 +49,19 @@ pub(super) struct Watch {
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Program {
     name: String,
-    /// Processor time that it has taken.
+    /// CPU time used.
     ticks: u64,
 }
 
 impl Watch {
-    /// The first look.
+    /// Takes the first sample.
     pub(super) fn new() -> Watch {
         let now = machine::now();
         Watch { began: now, last: now, looked: Instant::now(), programs: programs() }
     }
 
-    /// Processor time that everything on this machine took in the interval that ends now, this process included; nothing if
-    /// the kernel does not say. If the last call was longer ago, as between two rounds, it is the part of the interval.
+    /// Machine-wide CPU time in the interval that ends now, if available. Prorated if the last call was earlier, as
+    /// between rounds.
     pub(super) fn taken(&mut self, lasted: Duration) -> Option<Duration> {
         let part = (lasted.as_secs_f64() / self.looked.elapsed().as_secs_f64()).min(1.0);
         let (before, now) = (self.last, machine::now());
@@ -70,7 +69,7 @@ impl Watch {
         Some(now?.since(before?).taken.mul_f64(part))
     }
 
-    /// The busiest other programs since the first look, with their shares of all processors in percent.
+    /// The busiest other programs since the first sample, in percent of all CPUs.
     pub(super) fn others(&self) -> Vec<(String, f64)> {
         let Some((now, began)) = machine::now().zip(self.began) else { return Vec::new() };
         busiest(&self.programs, &programs(), now.since(began).all)
@@ -90,7 +89,7 @@ fn programs() -> BTreeMap<u32, Program> {
     known.filter(|(process, _)| *process != std::process::id()).collect()
 }
 
-/// The programs that took most between two looks. `all` is the processor time that there was.
+/// The busiest programs between two samples. `all` is the available CPU time.
 fn busiest(
     before: &BTreeMap<u32, Program>,
     after: &BTreeMap<u32, Program>,
@@ -111,12 +110,12 @@ fn busiest(
     shares
 }
 
-/// The content of a small file, or nothing.
+/// A small file's content; empty on error.
 fn read(file: &str) -> String {
     fs::read_to_string(file).unwrap_or_default().trim().to_owned()
 }
 
-/// What processors are called. Not every architecture says it.
+/// The CPU model, which not every architecture reports.
 fn processor(cpuinfo: &str) -> Option<String> {
     let name = cpuinfo.lines().find_map(|line| line.strip_prefix("model name"))?;
     Some(name.trim_start_matches([' ', '\t', ':']).to_owned())
@@ -124,7 +123,7 @@ fn processor(cpuinfo: &str) -> Option<String> {
 
 /// The policy and niceness of a thread, from its `stat`. Threads that it makes inherit them.
 fn scheduling(stat: &str) -> Option<String> {
-    // Fields are numbered as in proc(5); the third is the first one behind the name.
+    // Fields are numbered as in proc(5); field 3 is the first after the name.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3).copied();
     let (nice, priority) = (field(19)?, field(40)?);
@@ -150,7 +149,7 @@ fn disk(mounts: &str, directory: &Path) -> Option<String> {
         let mut source = source.split(' ');
         directory.starts_with(&place).then_some((place.len(), mount[2], source.next()?, source.next()?))
     });
-    // Of several mounts at one place the last one is seen.
+    // The last mount on a mount point hides earlier ones.
     let (_, number, system, device) = mounts.max_by_key(|(length, ..)| *length)?;
     // The first is of a whole disk, the second of a partition.
     let models =
@@ -223,7 +222,7 @@ mod tests {
         };
         let before =
             look(&[(1, "node", 1_000), (2, "node", 0), (3, "idle", 7), (4, "gone", 7), (5, "old", 900)]);
-        // Process 5 is another program by now.
+        // PID 5 has been reused.
         let after = look(&[(1, "node", 1_010), (2, "node", 20), (3, "idle", 7), (5, "new", 50)]);
         let found = busiest(&before, &after, Duration::from_secs(2));
         assert_eq!(found, [("new".to_owned(), 25.0), ("node".to_owned(), 15.0)]);

@@ -1,4 +1,4 @@
-//! Results in files, which are there as a whole or not at all.
+//! Atomically written result files.
 
 use super::{Results, VERSION};
 use crate::error::BenchError;
@@ -7,10 +7,10 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-/// Everybody may read results.
+/// Results are world-readable.
 const MODE: u32 = 0o644;
 
-/// What all versions of the format have.
+/// The header common to all format versions.
 #[derive(Deserialize)]
 struct Head {
     version: u32,
@@ -54,8 +54,7 @@ pub(crate) fn write_json(file: &Path, figures: &impl Serialize) -> Result<(), Be
     write(file, &(json + "\n"))
 }
 
-/// Writes a file by way of a temporary name, so that nobody ever reads a part of it. What is no regular file, such as
-/// `/dev/null`, is written as it is.
+/// Writes a file atomically, by renaming a temporary file. Special files such as `/dev/null` are written directly.
 ///
 /// # Errors
 /// The file cannot be written.
@@ -67,10 +66,10 @@ pub fn write(file: &Path, text: &str) -> Result<(), BenchError> {
     written.map_err(|source| BenchError::File { path: file.to_owned(), source })
 }
 
-/// Finds out whether [`write()`] can write there. So a run of hours does not end with a file that nobody can write.
+/// Checks up front that [`write()`] can write the file, so that a long run does not fail at the end.
 ///
 /// # Errors
-/// It cannot.
+/// If it is not writable.
 pub(crate) fn check(file: &Path) -> Result<(), BenchError> {
     let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
     let tried = match fs::metadata(file) {
@@ -92,7 +91,7 @@ mod tests {
         let file = directory.path().join("run.json");
         let setup = Setup { target: "quic://".to_owned(), ..Setup::default() };
         let mut results = Summary::new(setup).end(true);
-        // Shares have more digits than survive the way through JSON.
+        // These floats do not round-trip through JSON.
         results.environment.others.clear();
         results.write(&file).unwrap();
         results.write(&file).unwrap();

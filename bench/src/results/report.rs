@@ -1,4 +1,4 @@
-//! Results for people, as plain text. What a target has said is printed without the characters that control terminals.
+//! The plain-text report. Text from the target is stripped of control characters.
 
 use super::{Environment, Figures, Percentiles, Results, Step};
 use evenkeel_load::{FaultKind, Faults};
@@ -6,7 +6,7 @@ use std::fmt;
 
 /// Longest text of a target that is printed, in characters.
 const TEXT_MAX: usize = 300;
-/// What is told of each kind of operation. Latencies are in microseconds.
+/// Columns per operation kind. Latencies are in microseconds.
 pub(crate) const COLUMNS: [&str; 9] =
     ["successes", "per second", "min", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
 
@@ -56,7 +56,7 @@ impl fmt::Display for Step {
 }
 
 impl Step {
-    /// What was asked for, and how long.
+    /// The offered load and its duration.
     pub(crate) fn title(&self) -> String {
         format!("{} for {} s", pace(self.asked_per_second), short(self.seconds))
     }
@@ -68,7 +68,7 @@ impl Step {
             let Figures { successes, per_second, intended, service, .. } = figures;
             let counts = [successes.to_string(), format!("{per_second:.1}")];
             rows.push((kind.name(), cells(counts, *successes, intended)));
-            // In a closed loop operations are due when they begin.
+            // In a closed loop, scheduled and actual start coincide.
             if self.asked_per_second.is_some() {
                 rows.push(("  service time", cells([String::new(), String::new()], *successes, service)));
             }
@@ -76,7 +76,7 @@ impl Step {
         rows
     }
 
-    /// What else there is to know: what went wrong, and what the load itself has added and taken.
+    /// Notes on errors, and on the generator's lag and CPU usage.
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         for (is_throttled, what) in [(true, "throttled"), (false, "failed")] {
@@ -130,7 +130,7 @@ fn row(f: &mut fmt::Formatter<'_>, name: &str, cells: &[impl fmt::Display; 9]) -
     writeln!(f)
 }
 
-/// How much was asked for, in words.
+/// Describes the offered load.
 pub(crate) fn pace(asked_per_second: Option<f64>) -> String {
     asked_per_second.map_or("maximum rate".to_owned(), |asked| format!("{} per second", short(asked)))
 }
@@ -145,7 +145,7 @@ pub(crate) fn short(number: f64) -> String {
     ((number * 10.0).round() / 10.0).to_string()
 }
 
-/// A text of unknown origin in one line, without what terminals take for commands.
+/// Sanitizes untrusted text to one line without control characters.
 pub(crate) fn printable(text: &str) -> String {
     let text = text.replace(char::is_control, " ");
     let text = text.trim();

@@ -1,6 +1,6 @@
-//! What a load has shown so far. It is told what ends each second, and prints nothing.
+//! Accumulates a load's per-second results, without printing.
 //!
-//! It keeps one sum for each stretch of the plan, and turns. So its memory is bounded, however long the load lasts.
+//! Memory is bounded: one total per stage, plus the time buckets.
 
 use super::environment::Watch;
 use super::report::{pace, short};
@@ -13,30 +13,30 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// What is known of a load before it begins.
 #[derive(Clone, Debug, Default)]
 pub struct Setup {
-    /// What is measured, as it was named.
+    /// The target, as the user named it.
     pub target: String,
-    /// What the target says about itself, a fact a line.
+    /// The target's self-description, one fact per line.
     pub about: Vec<String>,
     /// Every flag that determines the load, with its value.
     pub settings: BTreeMap<String, String>,
-    /// The parts of the plan. Intervals name them by their places.
+    /// The plan's stages, which intervals refer to by index.
     pub stretches: Vec<Stretch>,
     /// The version of this program, with its commit.
     pub program: String,
 }
 
 impl Setup {
-    /// Whether the figures of a stretch count.
+    /// Whether a stage is measured.
     pub(crate) fn is_measured(&self, place: usize) -> bool {
         self.stretches.get(place).is_some_and(|stretch| stretch.is_measured)
     }
 
-    /// The places of the stretches that count, in their order.
+    /// Indexes of the measured stages, in order.
     fn measured(&self) -> Vec<usize> {
         (0..self.stretches.len()).filter(|place| self.is_measured(*place)).collect()
     }
 
-    /// What is done in a stretch, in words.
+    /// Describes a stage.
     pub(crate) fn title(&self, place: usize) -> String {
         let Some(stretch) = self.stretches.get(place) else { return String::new() };
         let what = format!("{} for {} s", pace(asked(stretch.pace)), short(stretch.lasts.as_secs_f64()));
@@ -49,29 +49,29 @@ impl Setup {
     }
 }
 
-/// The results of a load that is under way.
+/// The results of a running load.
 #[derive(Debug)]
 pub struct Summary {
     setup: Setup,
-    /// When the load began, once something has ended.
+    /// The load's start time, set by the first interval.
     began: Option<SystemTime>,
-    /// By stretch.
+    /// Totals by stage.
     wholes: BTreeMap<usize, Whole>,
     turns: Turns,
     environment: Environment,
     watch: Watch,
 }
 
-/// All of a stretch so far.
+/// A stage's running total.
 #[derive(Debug)]
 struct Whole {
     seen: Interval,
-    /// Processor time that everything on this machine took meanwhile, if the kernel says it.
+    /// Machine-wide CPU time during the stage, if available.
     taken: Option<Duration>,
 }
 
 impl Summary {
-    /// Nothing has ended yet.
+    /// Creates an empty summary.
     pub fn new(setup: Setup) -> Summary {
         Summary {
             environment: Environment::here(setup.program.clone()),
@@ -83,8 +83,7 @@ impl Summary {
         }
     }
 
-    /// Takes what has ended since the last time. This must be called at once: it notes the time, and what else the
-    /// machine has done meanwhile.
+    /// Records an interval. Call it as soon as the interval ends, because it samples the clock and background load.
     pub fn take(&mut self, interval: &Interval) {
         let now = SystemTime::now();
         self.began.get_or_insert_with(|| now.checked_sub(interval.until).unwrap_or(UNIX_EPOCH));
@@ -98,7 +97,7 @@ impl Summary {
         self.turns.take(interval);
     }
 
-    /// Whether it was told anything.
+    /// Whether any interval has been recorded.
     pub(crate) fn has_begun(&self) -> bool {
         self.began.is_some()
     }
@@ -108,12 +107,12 @@ impl Summary {
         self.began.unwrap_or_else(SystemTime::now)
     }
 
-    /// All that has ended in a stretch.
+    /// A stage's results so far.
     pub(crate) fn so_far(&self, stretch: usize) -> Option<&Interval> {
         self.wholes.get(&stretch).map(|whole| &whole.seen)
     }
 
-    /// Operations that have begun and not ended.
+    /// Operations in flight.
     pub(crate) fn in_flight(&self) -> u64 {
         let sum = |count: fn(&Interval) -> u64| -> u64 {
             self.wholes.values().map(|whole| count(&whole.seen)).sum()
@@ -121,7 +120,7 @@ impl Summary {
         sum(|seen| seen.begun).saturating_sub(sum(Interval::ended))
     }
 
-    /// The results. Stretches that count and have not begun are left out.
+    /// Returns the results, omitting stages that never started.
     pub fn end(self, is_interrupted: bool) -> Results {
         let began = self.began().duration_since(UNIX_EPOCH).unwrap_or_default();
         let Summary { setup, wholes, turns, environment, watch, .. } = self;
@@ -151,7 +150,7 @@ impl Whole {
     }
 }
 
-/// Operations asked for each second, on average; nothing in a closed loop.
+/// Mean offered operations per second; `None` in a closed loop.
 fn asked(pace: Pace) -> Option<f64> {
     match pace {
         Pace::Closed => None,
@@ -177,7 +176,7 @@ mod tests {
         Setup { target: "quic://".to_owned(), stretches, ..Setup::default() }
     }
 
-    /// Tells of so many seconds, in each of which one more get ends than in the one before, and one does not end.
+    /// Records `seconds` intervals. Each completes one more get than the last, and leaves one in flight.
     fn after(seconds: u32) -> Summary {
         let mut summary = Summary::new(setup());
         for second in 0..seconds {

@@ -1,7 +1,7 @@
-//! How a load went on over time, in bounded memory.
+//! A load's time series, in bounded memory.
 //!
-//! A turn is a second long at first. When there are too many of them, neighbours become one, and turns are twice as long
-//! from then on. For that each turn keeps its latencies, to two digits and packed: a thousand turns take megabytes.
+//! Buckets start at one second. When there are too many, neighbours are merged and the width doubles. To allow that,
+//! each keeps packed two-digit histograms; a thousand buckets take megabytes.
 
 use super::{Figures, Turn, seconds};
 use evenkeel_load::{Interval, Kind, Latencies};
@@ -10,22 +10,22 @@ use hdrhistogram::serialization::{Deserializer, Serializer, V2Serializer};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Most turns that are kept. Those of different stretches never become one.
+/// Maximum number of buckets. Buckets of different stages are never merged.
 const TURNS_MAX: usize = 1024;
-/// What is shorter belongs to the turn before it: the rate of a moment says nothing.
+/// Shorter intervals join the previous bucket, because their rate would be noise.
 const LENGTH_MIN: Duration = Duration::from_millis(500);
-/// Significant digits of the latencies that turns keep.
+/// Significant digits of bucket histograms.
 const DIGITS: u8 = 2;
 
-/// All turns so far.
+/// All time buckets so far.
 #[derive(Debug)]
 pub(super) struct Turns {
-    /// How long a turn is by now.
+    /// The current bucket width.
     length: Duration,
     parts: Vec<Part>,
 }
 
-/// A turn that may still grow.
+/// A bucket that may still grow.
 #[derive(Debug)]
 struct Part {
     stretch: usize,
@@ -34,7 +34,7 @@ struct Part {
     operations: BTreeMap<Kind, Operations>,
 }
 
-/// The operations of one kind that ended in a turn.
+/// A bucket's completed operations of one kind.
 #[derive(Debug)]
 struct Operations {
     figures: Figures,
@@ -43,12 +43,12 @@ struct Operations {
 }
 
 impl Turns {
-    /// Nothing has ended yet.
+    /// Creates an empty series.
     pub(super) fn new() -> Turns {
         Turns { length: Duration::from_secs(1), parts: Vec::new() }
     }
 
-    /// Takes what has ended in the next second, or in a part of one.
+    /// Records the next interval of up to a second.
     pub(super) fn take(&mut self, interval: &Interval) {
         let Interval { stretch, from, until, latencies, .. } = interval;
         self.place(Part::new(*stretch, *from, *until, latencies));
@@ -59,7 +59,7 @@ impl Turns {
         }
     }
 
-    /// All turns. `step_of` has the place of a stretch among those that count.
+    /// Returns all buckets. `step_of` maps a stage to its index among the measured ones.
     pub(super) fn end(self, step_of: impl Fn(usize) -> Option<usize>) -> Vec<Turn> {
         let turn = |part: Part| Turn {
             at_seconds: part.from.as_secs_f64(),
@@ -70,7 +70,7 @@ impl Turns {
         self.parts.into_iter().map(turn).collect()
     }
 
-    /// Adds a part to the last turn, if most of it belongs there, or if it is very short. Otherwise it is a turn by itself.
+    /// Merges `part` into the last bucket if it mostly falls there or is very short; otherwise starts a new bucket.
     fn place(&mut self, part: Part) {
         let is_short = part.until.saturating_sub(part.from) < LENGTH_MIN;
         let middle = (part.from + part.until) / 2;
@@ -125,7 +125,7 @@ fn pack(times_ns: &Histogram<u64>) -> Vec<u8> {
 fn unpack(mut bytes: &[u8]) -> Histogram<u64> {
     let mut times_ns: Histogram<u64> =
         Deserializer::new().deserialize(&mut bytes).expect("it was packed here");
-    // What is added may be longer.
+    // Values merged in later may be larger.
     times_ns.auto(true);
     times_ns
 }
@@ -136,7 +136,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// One get, which took so many milliseconds.
+    /// One get with a latency of `ms`.
     fn interval(stretch: usize, from: Duration, until: Duration, ms: u64) -> Interval {
         let mut interval = Interval::new(stretch, from);
         interval.until = until;
@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn turns_of_different_stretches_stay_apart() {
         let mut turns = Turns::new();
-        // The last one is what is left when somebody ends a run.
+        // The last interval is the remainder of an interrupted run.
         for (stretch, from_ms, until_ms) in
             [(0, 0, 1_000), (0, 1_000, 1_500), (1, 1_500, 2_000), (1, 2_000, 3_000), (1, 3_000, 3_250)]
         {

@@ -1,7 +1,7 @@
-//! `evenkeel bench ab`: two targets, or two versions of the program, measured in turn in one run.
+//! `evenkeel bench ab`: an interleaved comparison of two targets or builds.
 //!
-//! Both run all the time, and each round measures both. In every other round the second one is first. So a machine
-//! whose speed drifts affects both alike, and each round gives a ratio of its own.
+//! Both run throughout. Each round measures both, in alternating order, so machine drift affects them alike and each
+//! round gives one ratio.
 
 use super::plan::LoadArguments;
 use super::{Subject, has_success, no_success};
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-/// How much worse a figure may be.
+/// Tolerated regression.
 const THRESHOLD: f64 = 0.05;
 
 /// Arguments of `evenkeel bench ab`.
@@ -47,11 +47,11 @@ pub struct AbArguments {
     load: LoadArguments,
 }
 
-/// One of the two, as it was named.
+/// One side, as given on the command line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Side {
     Url(Address),
-    /// Of a program, or of a cluster's data.
+    /// A binary, or a cluster's data directory.
     Path(PathBuf),
 }
 
@@ -98,7 +98,7 @@ pub fn run(arguments: &AbArguments, program: &str) -> Result<(), BenchError> {
     if faults.is_empty() { Ok(()) } else { Err(BenchError::Check { faults }) }
 }
 
-/// Measures both in each round; says how many rounds are complete.
+/// Measures both sides in each round. Returns the number of complete rounds.
 fn measure(
     sides: &[Running; 2],
     summaries: &mut [Summary; 2],
@@ -118,7 +118,7 @@ fn measure(
                 summary.take(&interval);
                 Ok(())
             });
-            // Ctrl-C ends the programs too, so that this round has failed.
+            // Ctrl-C also stops the clusters, which invalidates this round.
             if subject.is_stopped() {
                 return Ok(round);
             }
@@ -129,11 +129,11 @@ fn measure(
     Ok(rounds)
 }
 
-/// A target that is there.
+/// A running target.
 struct Running {
     name: String,
     subject: Subject,
-    /// What was started for it.
+    /// The cluster started for it, if any.
     _cluster: Option<Cluster>,
 }
 
@@ -169,7 +169,7 @@ impl Running {
     }
 }
 
-/// A figure of both.
+/// One metric of both sides.
 #[derive(Debug)]
 struct Row {
     name: String,
@@ -179,7 +179,7 @@ struct Row {
     verdict: Verdict,
 }
 
-/// Compares the first steps of both, each with the one that was measured beside it.
+/// Compares the first `steps` steps pairwise.
 fn compare(before: &Results, after: &Results, steps: usize) -> Vec<Row> {
     let pairs: Vec<(&Step, &Step)> = before.steps.iter().zip(&after.steps).take(steps).collect();
     let kinds =
@@ -202,7 +202,7 @@ impl Measure {
 }
 
 impl Row {
-    /// Nothing if no step of both has the figure.
+    /// Returns `None` if no pair has the metric.
     fn new(kind: Kind, measure: &Measure, pairs: &[(&Step, &Step)]) -> Option<Row> {
         let of = |step: &Step| measure.of_step(step, kind);
         let figures: Vec<(f64, f64)> =
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
     use evenkeel_load::Interval;
 
-    /// Rounds of gets that took about so many microseconds.
+    /// Rounds of gets with about these latencies.
     fn rounds(rounds_us: impl IntoIterator<Item = u64>) -> Results {
         let step = |us: u64| {
             let mut whole = Interval::new(0, Duration::ZERO);

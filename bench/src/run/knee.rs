@@ -10,12 +10,12 @@ use evenkeel_units::duration;
 use std::fmt;
 use std::time::Duration;
 
-/// The search ends when a rate that holds and one that does not differ by less.
+/// The search ends when a passing and a failing rate are within this fraction.
 const RESOLUTION: f64 = 0.05;
 /// Lowest and highest rates that are tried.
 const RATE_MIN: f64 = 1.0;
 const RATE_MAX: f64 = 10_000_000.0;
-/// A rate does not hold if more operations fail. Nor does it if so many fail that the percentile is one of them.
+/// A rate fails if the error ratio exceeds this, or reaches into the target percentile.
 const FAILED_PART_MAX: f64 = 0.01;
 
 /// Arguments of `evenkeel bench knee`.
@@ -38,7 +38,7 @@ fn percentile(text: &str) -> Result<f64, String> {
     given.ok_or_else(|| "must be between 0 and 100".to_owned())
 }
 
-/// Searches, and prints what each rate has shown.
+/// Runs the search and prints each rate's result.
 ///
 /// # Errors
 /// See [`BenchError`]; [`BenchError::Check`] if no rate keeps the limit.
@@ -103,16 +103,16 @@ fn at_rate(plan: &Plan, rate: f64) -> Plan {
     plan
 }
 
-/// What a rate has shown.
+/// The results at one rate.
 #[derive(Default)]
 struct Tried(Option<Interval>);
 
-/// Whether it holds.
+/// Whether a rate passes.
 struct Verdict {
     /// The percentile of the slowest kind of operation.
     slowest: Duration,
     failed_part: f64,
-    /// Why it does not.
+    /// The reason for failing.
     fault: Option<String>,
 }
 
@@ -166,15 +166,15 @@ enum Found {
     Nothing,
 }
 
-/// The search. It is told whether rates hold, and measures nothing itself.
+/// The search state machine. The caller measures each rate and reports the verdict.
 #[derive(Debug)]
 struct Search {
     /// The rate to be tried next.
     rate: f64,
-    /// Rates that held, rising, and the lowest one that did not.
+    /// Passing rates in ascending order, and the lowest failing rate.
     held: Vec<f64>,
     failed: Option<f64>,
-    /// Whether the rate is tried once more, because it may have held by chance.
+    /// Whether this trial confirms a rate that may have passed by chance.
     is_last: bool,
 }
 
@@ -183,7 +183,7 @@ impl Search {
         Search { rate, held: Vec::new(), failed: None, is_last: false }
     }
 
-    /// The rate has been tried. Yields the result, once there is one.
+    /// Records a trial. Returns the result once the search is complete.
     fn note(&mut self, holds: bool) -> Option<Found> {
         let rate = self.rate;
         if holds && self.is_last {
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
     use evenkeel_load::{Fault, FaultKind, Kind};
 
-    /// Searches in a system of which it is known which rates hold, in the n-th try. Yields how often it was tried, too.
+    /// Searches with `holds` deciding by trial number and rate. Also returns the number of trials.
     fn search(first: f64, holds: impl Fn(usize, f64) -> bool) -> (usize, Found) {
         let mut search = Search::new(first);
         for number in 1..100 {
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn a_rate_that_held_by_chance_is_not_the_result() {
-        // The fourth try, at 8,000, has luck.
+        // The fourth trial, at 8,000, passes by chance.
         let (tries, found) = search(1_000.0, |number, rate| rate <= 5_000.0 || number == 4);
         let Found::Rate(rate) = found else { panic!("{found:?}") };
         assert!((4_750.0..=5_000.0).contains(&rate) && tries < 20, "{rate} in {tries} tries");

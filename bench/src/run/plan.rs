@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Most operations in flight, unless a number is given: in a closed loop, and in an open one.
+/// Default in-flight limits for closed and open loops.
 const IN_FLIGHT_CLOSED: u32 = 64;
 const IN_FLIGHT_OPEN: u32 = 4096;
 
@@ -71,7 +71,7 @@ pub struct LoadArguments {
     no_fill: bool,
 }
 
-/// A value, as it was written.
+/// A parsed value with its original text.
 #[derive(Clone, Debug)]
 struct Given<T> {
     text: String,
@@ -86,7 +86,7 @@ impl<T: FromStr> FromStr for Given<T> {
     }
 }
 
-/// What is asked for, one after the other.
+/// The offered load of each step.
 #[derive(Clone, Debug)]
 struct Rates(Vec<Pace>);
 
@@ -119,10 +119,10 @@ fn span_or_none(text: &str) -> Result<Duration, String> {
 }
 
 impl LoadArguments {
-    /// The plan of one of so many rounds.
+    /// The plan for one of `rounds` rounds.
     ///
     /// # Errors
-    /// Arguments that make no sense together.
+    /// If arguments conflict.
     pub fn plan(&self, rounds: u32) -> Result<Plan, BenchError> {
         let paces = &self.rate.value.0;
         let lasts = self.duration / rounds / paces.len() as u32;
@@ -168,12 +168,12 @@ impl LoadArguments {
         }
     }
 
-    /// The plan that puts each item once, before this one is carried out; nothing if the items are there already.
+    /// The preload plan; `None` if the items already exist.
     pub fn filling(&self, plan: &Plan) -> Option<Plan> {
         (!self.no_fill).then(|| plan.filling())
     }
 
-    /// Every flag that determines a plan, with its value. Given again, they make the same plan.
+    /// The flags and values that reproduce a plan.
     pub fn settings(&self, plan: &Plan) -> BTreeMap<String, String> {
         let arrivals = match self.arrivals {
             Arrivals::Even => "even",
@@ -215,7 +215,7 @@ fn at_first(pace: Pace) -> Pace {
     }
 }
 
-/// As many items under a partition key as a query may want.
+/// Items per partition key: enough for the largest query.
 fn group(workload: &Workload) -> u32 {
     match workload {
         Workload::Mix { kinds, range_items_max, .. }

@@ -1,5 +1,4 @@
-//! The bare echo as a target: a core that answers each frame at once. So the generator of a load can be asked what it
-//! and the transport cost by themselves.
+//! An echo server as a load target, to measure the overhead of the generator and the transport.
 
 use crate::echo::{ASKED_BYTES, CHUNKS_PER_READ};
 use bytes::Bytes;
@@ -17,9 +16,9 @@ use tokio::sync::oneshot;
 pub struct Echoes {
     /// Where it listens.
     pub address: SocketAddr,
-    /// Bytes of the bodies of its answers.
+    /// Response body size.
     pub answer_bytes: usize,
-    /// Whom it trusts.
+    /// The client's QUIC and TLS configuration.
     pub client: quinn::ClientConfig,
 }
 
@@ -47,15 +46,14 @@ impl Echoes {
         let (send, receive) = connection.open_bi().await.map_err(lost)?;
         let (requests, asked) = unbounded_channel();
         let (sent, unanswered) = unbounded_channel();
-        // Both end with the connection. What is unanswered then fails.
+        // Both tasks end with the connection, which fails pending requests.
         tokio::spawn(write(send, asked, sent));
         tokio::spawn(read(receive, self.answer_bytes, unanswered));
         Ok(EchoSession { endpoint: endpoint.clone(), connection, requests })
     }
 }
 
-/// Two such cores, which are asked at once: for an item, and for its place. So does the native client with each get, unless
-/// one core knows both.
+/// Two echo cores queried concurrently, modelling a get whose route lookup goes to another core.
 #[derive(Clone)]
 pub struct EchoPairs {
     /// The core that answers gets.
@@ -83,7 +81,7 @@ fn lost(error: impl Display) -> Fault {
     Fault { kind: FaultKind::Unanswered, code: "connection lost".to_owned(), message: error.to_string() }
 }
 
-/// A connection with one stream, on which answers come in the order of requests.
+/// A connection with one stream and in-order responses.
 pub struct EchoSession {
     endpoint: Endpoint,
     connection: Connection,
@@ -95,11 +93,11 @@ struct Request {
     answer: oneshot::Sender<()>,
 }
 
-/// A request that was sent: its number, and who waits for the answer.
+/// A pending request's id and reply channel.
 type Sent = (u64, oneshot::Sender<()>);
 
 impl EchoSession {
-    /// Sends a request with a body of this size; yields what becomes ready with the answer.
+    /// Sends a request with this body size. The returned receiver completes on the response.
     fn ask(&self, body_bytes: usize) -> Result<oneshot::Receiver<()>, Fault> {
         let (answer, answered) = oneshot::channel();
         self.requests.send(Request { body_bytes, answer }).map_err(lost)?;
@@ -108,7 +106,7 @@ impl EchoSession {
 }
 
 impl Session for EchoSession {
-    /// A request is as large as that of the operation; the answer always has the size of an item.
+    /// The request is sized like the operation's; the response always like an item.
     async fn carry_out(&self, operation: &Operation) -> Result<(), Fault> {
         let body_bytes = match *operation {
             Operation::Put { bytes, .. } => ASKED_BYTES + bytes as usize,
@@ -130,7 +128,7 @@ pub struct PairSession {
 }
 
 impl Session for PairSession {
-    /// Both requests leave at once. As in the client, nobody waits for the answer to the look-up.
+    /// Sends both requests together. Like the client, it does not wait for the lookup.
     async fn carry_out(&self, operation: &Operation) -> Result<(), Fault> {
         let _unheard = self.look_up.ask(ASKED_BYTES)?;
         self.get.carry_out(operation).await
@@ -142,7 +140,7 @@ impl Session for PairSession {
     }
 }
 
-/// Sends requests; those that have come since the last time go together.
+/// Sends queued requests in batches.
 async fn write(mut send: SendStream, mut asked: UnboundedReceiver<Request>, sent: UnboundedSender<Sent>) {
     let mut next_id = 1;
     let mut frames = Vec::new();
@@ -165,7 +163,7 @@ async fn write(mut send: SendStream, mut asked: UnboundedReceiver<Request>, sent
     }
 }
 
-/// Reads answers until one is wrong or the connection ends.
+/// Reads responses until one is invalid or the connection closes.
 async fn read(mut receive: RecvStream, answer_bytes: usize, mut unanswered: UnboundedReceiver<Sent>) {
     let mut cutter = Cutter::default();
     let mut chunks: [Bytes; CHUNKS_PER_READ] = std::array::from_fn(|_| Bytes::new());
@@ -181,7 +179,7 @@ async fn read(mut receive: RecvStream, answer_bytes: usize, mut unanswered: Unbo
             if frame.header.request_id != id || frame.body.len() != answer_bytes {
                 return;
             }
-            // Whoever asked may have given up.
+            // The caller may have cancelled.
             let _ = answer.send(());
         }
     }

@@ -41,7 +41,7 @@ impl Http {
         Connections::open(self.endpoint.clone(), most).await
     }
 
-    /// What the server calls itself, if it does.
+    /// The server's name, if it reports one.
     ///
     /// # Errors
     /// If the endpoint does not answer.
@@ -68,7 +68,7 @@ impl Target for Http {
                         return Ok(());
                     }
                 }
-                // Just made it may be unknown for a moment.
+                // A new table may briefly be unknown.
                 Err(fault) if fault.code == "ResourceNotFoundException" => {
                     if !is_made {
                         connections.manage("CreateTable", &create_table(&dataset.table)).await?;
@@ -135,7 +135,7 @@ struct Requests {
     get_any: Template,
     put: Templates,
     update: Template,
-    /// Without its end: the limit follows.
+    /// A prefix, to which the limit is appended.
     query: Template,
     scan: Template,
     batch_get: List,
@@ -150,7 +150,7 @@ struct List {
 }
 
 impl List {
-    /// Takes the elements' place from an empty list, the only one in the request.
+    /// Elements are inserted into the request's only empty list.
     fn new(request: &Value) -> List {
         let request = request.to_string();
         let (before, after) = request.split_once("[]").expect("it has an empty list");
@@ -302,8 +302,8 @@ impl HttpSession {
         self.connections.ask("PutItem", request).await.map(drop)
     }
 
-    /// Whether an answer has an item. Only the name of an attribute is looked for, because to read all of the JSON
-    /// would cost more than to ask.
+    /// Checks that a response contains an item. Only searches for an attribute name, because parsing the JSON would
+    /// cost more than the request.
     fn check(&self, item: u64, answer: &[u8]) -> Result<(), Fault> {
         let name = format!("\"{}\"", items::DATA);
         match answer.windows(name.len()).any(|window| window == name.as_bytes()) {
@@ -313,14 +313,14 @@ impl HttpSession {
     }
 }
 
-/// What a batch has left undone.
+/// A batch's unprocessed items.
 #[derive(Deserialize)]
 struct Left {
     #[serde(rename = "UnprocessedItems", alias = "UnprocessedKeys", default)]
     tables: BTreeMap<String, IgnoredAny>,
 }
 
-/// Items that were not processed are a throttle: that is how DynamoDB says that a part was too much.
+/// Counts unprocessed items as throttling, which is how DynamoDB reports a partly throttled batch.
 fn check_batch(answer: &[u8]) -> Result<(), Fault> {
     let (kind, code, message) = match serde_json::from_slice::<Left>(answer) {
         Ok(left) if left.tables.is_empty() => return Ok(()),

@@ -1,4 +1,4 @@
-//! A cluster, by its own protocol: the native client, on encoded keys and items.
+//! The native client as a load target, with pre-encoded keys and items.
 
 use super::items::{self, Template, Templates};
 use super::{AccessArguments, Address, TABLE_MADE_WITHIN, part_of};
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// How long it may take to find the table, however little time operations on items are given.
+/// Timeout of the table lookup, independent of the operation timeout.
 const TABLE_FOUND_WITHIN: Duration = Duration::from_secs(10);
 
 /// A cluster, and how to reach it.
@@ -43,7 +43,7 @@ impl Native {
         }
         config.zone.clone_from(&access.zone);
         config.timeout = timeout;
-        // The file may be that of an application, which does not feel what a load does.
+        // The file may be an application's; do not report this load as its availability.
         config.tells_as = None;
         Ok(Native { config, clients: access.connections })
     }
@@ -56,7 +56,7 @@ impl Native {
         Client::connect(self.config.clone()).await.map_err(fault)
     }
 
-    /// Which nodes the cluster has, and what an answered put means.
+    /// Describes the cluster's nodes and the durability of a put.
     ///
     /// # Errors
     /// If the cluster does not answer.
@@ -121,7 +121,7 @@ pub struct NativeSession {
     update: Template,
     /// The encoded key attributes.
     key_item: Template,
-    /// The condition that the item is there.
+    /// The condition that the item exists.
     exists: Vec<u8>,
 }
 
@@ -199,7 +199,7 @@ impl Session for NativeSession {
 }
 
 impl NativeSession {
-    /// The clients, in turn.
+    /// The next client, round-robin.
     fn client(&self) -> &Client {
         let at = self.next.get();
         self.next.set((at + 1) % self.clients.len());
@@ -258,7 +258,7 @@ impl NativeSession {
         }
     }
 
-    /// Reads a page; yields how many items it has.
+    /// Reads a page and returns its item count.
     async fn range(&self, lower: Vec<u8>, upper: Option<Vec<u8>>, items_max: u32) -> Result<usize, Fault> {
         let request = RangeRequest {
             lower,
@@ -274,7 +274,7 @@ impl NativeSession {
     }
 }
 
-/// Waits for all of them; yields the first fault.
+/// Awaits all futures concurrently and returns the first error.
 async fn side_by_side<F: Future<Output = Result<(), Fault>>>(
     operations: impl Iterator<Item = F>,
 ) -> Result<(), Fault> {
@@ -296,7 +296,7 @@ async fn side_by_side<F: Future<Output = Result<(), Fault>>>(
     result
 }
 
-/// What an error of the client counts as. A cluster without room refuses everybody, so that is no throttle.
+/// Classifies a client error. Overload rejections hit all tenants, so they do not count as throttling.
 pub fn fault(error: Error) -> Fault {
     let kind = match (&error, error.blame()) {
         (Error::Throttled { .. }, _) => FaultKind::Throttled,

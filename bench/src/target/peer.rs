@@ -1,5 +1,5 @@
-//! Redis and etcd. Their clients are in a program of their own (`bench/replicated-peers`), which is given the plan and
-//! says every second what has ended.
+//! Redis and etcd targets. Their clients live in `bench/replicated-peers`, which receives the plan and reports results
+//! every second.
 
 use super::{AccessArguments, Address};
 use crate::error::BenchError;
@@ -16,10 +16,10 @@ fn command(task: &str, address: &Address, access: &AccessArguments) -> Command {
     command
 }
 
-/// Carries out a plan.
+/// Executes a plan.
 ///
 /// # Errors
-/// If the program is missing, or cannot carry it out.
+/// If the program is missing or fails.
 pub fn measure(
     address: &Address,
     access: &AccessArguments,
@@ -52,7 +52,7 @@ fn follow(
     Ok(())
 }
 
-/// What the system says about itself.
+/// The system's self-description.
 pub fn about(address: &Address, access: &AccessArguments) -> Vec<String> {
     let told = command("about", address, access).output();
     told.map_or_else(

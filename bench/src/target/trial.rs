@@ -1,4 +1,4 @@
-//! Every operation, carried out once on a cluster by each of its protocols.
+//! Tests every operation once against a cluster, over each protocol.
 
 use super::http::Http;
 use super::items::{self, MISSING};
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const SHARE: Share = Share { thread: 0, threads: 1, in_flight_max: 4 };
-/// What the size of each item is at the end.
+/// The final size of each item.
 const BYTES: [u32; 3] = [1_000, 300, 60];
 
 fn dataset(table: &str) -> Dataset {
@@ -65,12 +65,12 @@ async fn carry_out_each(target: &impl Target, dataset: &Dataset) {
         let carried_out = session.carry_out(operation).await;
         assert_eq!(carried_out, Ok(()), "{operation:?}");
     }
-    // An item that the load itself makes may be on its way.
+    // An item inserted by the load may still be in flight.
     assert_eq!(session.carry_out(&Operation::Get { item: 12, is_consistent: true }).await, Ok(()));
     session.close().await;
 }
 
-/// Looks at the first items past the session.
+/// Checks the first items, bypassing the session.
 async fn check_items(client: &Client, dataset: &Dataset) {
     let table = client.table(&dataset.table).await.unwrap();
     let text = |number: u64| KeyValue::S(items::digits(number));

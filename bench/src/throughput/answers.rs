@@ -1,6 +1,6 @@
-//! What clients were answered: rates, gaps and latencies of any period.
+//! Recorded responses, queried for the rates, gaps and latencies of any period.
 //!
-//! All times count from the beginning of the scenario.
+//! Times are relative to the start of the scenario.
 
 use crate::pace::{self, Success};
 use crate::plot::Series;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The answers to all requests of some clients, in the order in which they came.
+/// The responses to a group of clients, in arrival order.
 #[derive(Default, Debug)]
 pub struct Answers {
     done: Vec<Success>,
@@ -19,23 +19,23 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// A request was carried out.
+    /// Records a success.
     pub fn add(&mut self, success: Success) {
         self.done.push(success);
     }
 
-    /// A request was refused because a quota is used up.
+    /// Records a throttled request.
     pub fn throttle(&mut self) {
         self.throttled += 1;
     }
 
-    /// A request failed for another reason.
+    /// Records any other failure.
     pub fn fail(&mut self, reason: String) {
         self.failed += 1;
         self.first_failure.get_or_insert(reason);
     }
 
-    /// These answers, followed by later ones.
+    /// Appends later responses.
     pub fn followed_by(mut self, later: Answers) -> Answers {
         self.done.extend(later.done);
         self.throttled += later.throttled;
@@ -44,12 +44,12 @@ impl Answers {
         self
     }
 
-    /// How many requests were refused because a quota was used up.
+    /// The number of throttled requests.
     pub fn throttled(&self) -> u64 {
         self.throttled
     }
 
-    /// Requests that failed for other reasons, for the end of a line; nothing if there are none.
+    /// A line suffix that describes other failures; empty if there are none.
     pub fn failures(&self) -> String {
         match &self.first_failure {
             None => String::new(),
@@ -61,23 +61,23 @@ impl Answers {
         self.done.iter().filter(move |success| period.contains(&success.at))
     }
 
-    /// How many requests were carried out in a period.
+    /// Successes in a period.
     pub fn count(&self, period: &Range<Duration>) -> f64 {
         self.of(period).count() as f64
     }
 
-    /// The same for a second of it.
+    /// Successes per second in a period.
     pub fn per_second(&self, period: &Range<Duration>) -> f64 {
         self.count(period) / (period.end - period.start).as_secs_f64()
     }
 
-    /// The longest time in a period in which nothing was carried out.
+    /// The longest gap between successes in a period.
     pub fn longest_gap(&self, period: &Range<Duration>) -> Duration {
         let times = self.of(period).map(|success| success.at - period.start);
         pace::longest_gap(times, period.end - period.start).lasted
     }
 
-    /// The 99th percentile of latencies in a period, in milliseconds; nothing if there are none.
+    /// p99 latency of a period in milliseconds; `None` without successes.
     pub fn p99_ms(&self, period: &Range<Duration>) -> Option<f64> {
         let mut took: Vec<Duration> = self.of(period).map(|success| success.took).collect();
         took.sort_unstable();
@@ -85,7 +85,7 @@ impl Answers {
         Some(took[at].as_secs_f64() * 1000.0)
     }
 
-    /// How many requests were carried out in each whole second.
+    /// Successes in each full second.
     pub fn rates(&self, name: &str) -> Series {
         let last = self.done.last().map_or(Duration::ZERO, |success| success.at);
         let points = pace::steps(&self.done, SECOND, Duration::from_secs(last.as_secs())).rates;
@@ -101,7 +101,7 @@ pub mod tests {
         Duration::from_millis(ms)
     }
 
-    /// A request each so many microseconds, for a time. Each took as many microseconds as had gone by in milliseconds.
+    /// One request every `every_us`. Its latency in microseconds equals its time in milliseconds.
     pub fn steady(from_ms: u64, until_ms: u64, every_us: usize) -> Answers {
         let mut answers = Answers::default();
         for at_us in (from_ms * 1_000..until_ms * 1_000).step_by(every_us) {

@@ -26,14 +26,14 @@ use tokio::time::{sleep, sleep_until, timeout};
 const PHASE: &str = "clients";
 const NO_PANIC: &str = "clients say what went wrong and do not panic";
 const SEED: u64 = 27;
-/// A request without an answer after this time has failed.
+/// Request timeout.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// How long a client without a rate waits after a refusal; SDKs wait about as long at first.
+/// Backoff of an unpaced client after a rejection, similar to an SDK's first.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 /// Stands for all routers.
 const ALL: usize = usize::MAX;
 
-/// What clients do.
+/// The clients' operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Access {
     /// PutItem of an item that costs a unit.
@@ -45,41 +45,41 @@ pub enum Access {
 /// When clients send.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Pace {
-    /// So many requests a second, all clients together.
+    /// Requests per second across all clients.
     PerSecond(f64),
-    /// Each as soon as it has an answer.
+    /// A closed loop.
     AtOnce,
 }
 
-/// What some clients are to do.
+/// The workload of a group of clients.
 #[derive(Clone, Debug)]
 pub struct Order {
-    /// The routers that they ask.
+    /// The routers to use.
     pub routers: Vec<SocketAddr>,
     /// The table.
     pub table: &'static str,
-    /// What they do to it.
+    /// The operation.
     pub access: Access,
-    /// The items that they name.
+    /// The key distribution.
     pub keys: Keys,
-    /// When they do it.
+    /// The request rate.
     pub pace: Pace,
-    /// How many there are.
+    /// Number of clients.
     pub clients: u32,
 }
 
-/// Clients at work. They end when this is dropped.
+/// Running clients, stopped on drop.
 pub struct Clients {
     told: Told,
     thread: JoinHandle<Answers>,
 }
 
-/// What clients are told while they work, and what they tell.
+/// Control flags and counters shared with the clients.
 struct Told(Arc<Words>);
 
 struct Words {
     is_over: AtomicBool,
-    /// The only router that is asked, or [`ALL`].
+    /// The only router to use, or [`ALL`].
     router: AtomicUsize,
     done: AtomicU64,
 }
@@ -91,10 +91,10 @@ impl Drop for Told {
 }
 
 impl Clients {
-    /// Sets them to work. Their times count from `began`.
+    /// Starts the clients. Times are relative to `began`.
     ///
     /// # Errors
-    /// If the system has no thread for them.
+    /// If the thread cannot be spawned.
     pub fn start(order: Order, began: Instant) -> Result<Clients, BenchError> {
         let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
         let (is_over, done) = Default::default();
@@ -105,17 +105,17 @@ impl Clients {
         Ok(Clients { told: Told(words), thread: thread.map_err(BenchError::in_phase(PHASE))? })
     }
 
-    /// Has all of them ask one router from now on.
+    /// Directs all clients to one router.
     pub fn ask_only(&self, router: usize) {
         self.told.0.router.store(router, Ordering::Relaxed);
     }
 
-    /// How many requests were carried out so far.
+    /// Successful requests so far.
     pub fn done(&self) -> u64 {
         self.told.0.done.load(Ordering::Relaxed)
     }
 
-    /// Waits for the answers that are still to come; yields all. Each client has sent something.
+    /// Drains outstanding requests and returns all responses. Every client has sent at least one.
     pub fn end(self) -> Answers {
         let Clients { told, thread } = self;
         drop(told);
@@ -144,7 +144,7 @@ async fn work(order: Order, words: Arc<Words>, began: Instant) -> Answers {
 }
 
 impl Order {
-    /// The request, with a mark for the item's number.
+    /// The request, with a placeholder for the item number.
     fn request(&self) -> Template {
         let (operation, item) = match self.access {
             Access::Write => ("PutItem", "Item"),
@@ -171,7 +171,7 @@ struct Client {
     began: Instant,
     /// When the next request is due, if there is a rate.
     due: Instant,
-    /// One to each router, once it has been asked.
+    /// One per router, opened on first use.
     connections: Vec<Option<TcpStream>>,
     request: Template,
     answer: Vec<u8>,
@@ -204,7 +204,7 @@ impl Slot for Client {
 }
 
 impl Client {
-    /// Sends a request; returns whether it was carried out.
+    /// Sends a request and returns whether it succeeded.
     async fn ask(&mut self) -> bool {
         let router = match self.words.router.load(Ordering::Relaxed) {
             ALL => self.number as usize % self.connections.len(),
@@ -234,15 +234,15 @@ impl Client {
             Ok(Err(error)) => format!("connection: {error}"),
             Err(_) => format!("no answer within {ANSWER_WITHIN:?}"),
         };
-        // A late answer would be taken for that to the next request.
+        // A late response would be mistaken for the next request's.
         self.connections[router] = None;
         answers.fail(reason);
         false
     }
 }
 
-/// Waits until a request is due. Yields since when it takes time: if the client was still busy with the one before, from
-/// then on; if not, from now on, because timers are late by up to a millisecond.
+/// Waits until `due`. Returns the start time for latency: `due` if the client was still busy, otherwise now, because
+/// timers fire up to a millisecond late.
 async fn when_due(due: Instant) -> Instant {
     if due <= Instant::now() {
         return due;
@@ -260,7 +260,7 @@ async fn connected(place: &mut Option<TcpStream>, router: SocketAddr) -> io::Res
     Ok(place.as_mut().expect("it is connected by now"))
 }
 
-/// Whether the body of a refusal says that a quota is used up.
+/// Whether an error body indicates throttling.
 fn is_throttle(body: &[u8]) -> bool {
     let says = |word: &[u8]| body.windows(word.len()).any(|window| window == word);
     says(b"ProvisionedThroughputExceededException") || says(b"ThrottlingException")

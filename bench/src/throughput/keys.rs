@@ -1,25 +1,25 @@
-//! Which items a load is on.
+//! Key distributions.
 
 use crate::random::Random;
 
-/// How much more often an item is named than the next one: YCSB's default.
+/// The Zipfian exponent; YCSB's default.
 const SKEW: f64 = 0.99;
 
-/// Items, by their numbers, and how often each is named.
+/// A distribution over item numbers.
 #[derive(Clone, Debug)]
 pub struct Keys {
     numbers: Vec<u32>,
-    /// Up to which part of the load each item and those before it are named.
+    /// Cumulative probabilities.
     parts: Vec<f64>,
 }
 
 impl Keys {
-    /// All of them as often.
+    /// A uniform distribution.
     pub fn even(numbers: Vec<u32>) -> Keys {
         Keys::weighted(numbers, |_| 1.0)
     }
 
-    /// The first one most often, the n-th one as often as Zipf's law says.
+    /// A Zipfian distribution, with the first item most popular.
     pub fn zipfian(numbers: Vec<u32>) -> Keys {
         Keys::weighted(numbers, |rank| rank.powf(-SKEW))
     }
@@ -41,7 +41,7 @@ impl Keys {
     pub fn draw(&self, random: &mut Random) -> u32 {
         // A float holds 53 bits.
         let at = (random.draw() >> 11) as f64 / (1u64 << 53) as f64;
-        // The last part is 1, and this is less.
+        // The last cumulative probability is 1, and `at` is less.
         self.numbers[self.parts.partition_point(|part| *part <= at)]
     }
 }

@@ -1,5 +1,5 @@
-//! What it costs to count and to limit throughput: the processor time of all processes for a GetItem and a PutItem of
-//! 1 KiB, beside that of a program from before. Or what a global index costs a PutItem.
+//! The overhead of metering and admission control: total server CPU time per 1 KiB GetItem and PutItem, against an
+//! earlier build. Also measures a global index's overhead on PutItem.
 
 use crate::error::BenchError;
 use crate::native::Access;
@@ -8,9 +8,9 @@ use crate::report::Aim;
 use std::path::Path;
 
 const CONNECTIONS: u32 = 16;
-/// What a request may cost at most, as a multiple of what it cost before.
+/// Maximum cost per request, relative to the earlier build.
 const PRICE_MAX: f64 = 1.02;
-/// The same of a PutItem if the index holds whole items: as much again.
+/// Maximum relative cost of a PutItem with an index that projects all attributes.
 const INDEXED_PRICE_MAX: f64 = 2.0;
 const OPERATIONS: [(&str, Access); 2] = [("GetItem", Access::Get), ("PutItem", Access::Put)];
 
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn the_upper_end_of_the_median_counts() {
-        // Ratios from 0.93 to 1.07, and those from 0.96 to 1.04 are certain.
+        // Ratios from 0.93 to 1.07, with a confidence interval of 0.96 to 1.04.
         let costs = |more: f64| -> Vec<(f64, f64)> {
             (0..PAIRS).map(|pair| (100.0, 93.0 + pair as f64 + more)).collect()
         };

@@ -1,6 +1,6 @@
-//! A port that refuses every request, as a router refuses what is above a quota.
+//! A stub server that throttles every request.
 //!
-//! A flood that goes there costs its senders and the machine the same as any other, but no cluster anything.
+//! Flooding it costs the senders and the machine as much as a real flood, but puts no load on the cluster.
 
 use crate::http;
 use crate::load;
@@ -21,10 +21,10 @@ pub struct RefusingPort {
 }
 
 impl RefusingPort {
-    /// Opens a free one on this machine.
+    /// Listens on a free local port.
     ///
     /// # Errors
-    /// What the system said.
+    /// Any OS error.
     pub fn open() -> io::Result<RefusingPort> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
@@ -56,7 +56,7 @@ async fn serve(listener: std::net::TcpListener) -> io::Result<()> {
     }
 }
 
-/// Refuses one request after the other, until the connection is closed.
+/// Rejects requests until the connection closes.
 async fn refuse(mut stream: TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let refusal = format!(
@@ -65,7 +65,7 @@ async fn refuse(mut stream: TcpStream) -> io::Result<()> {
     );
     let mut received = Vec::new();
     loop {
-        // A request gives its length as an answer does.
+        // Requests declare their length the same way as responses.
         match http::answer_bytes(&received)?.filter(|(_, bytes)| received.len() >= *bytes) {
             Some((_, bytes)) => {
                 received.drain(..bytes);

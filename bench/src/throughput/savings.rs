@@ -1,4 +1,4 @@
-//! Scenario b: what a table leaves unused in quiet minutes is there for a loud one.
+//! Scenario b: capacity left unused in quiet minutes is available as burst capacity.
 
 use super::answers::Answers;
 use super::clients::{Access, Clients, Order, Pace};
@@ -10,24 +10,24 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const TABLE: &str = "savings";
-/// Write units of the table a second. A third of what clients ask for in the loud minute is less than a partition may
-/// take, so nothing but the table's own limit counts.
+/// The table's write units per second. A third of the burst load is below the partition limit, so only the table's
+/// limit applies.
 const UNITS: f64 = 200.0;
 const QUIET: f64 = 20.0;
 const LOUD: f64 = 2_000.0;
 const KEYS: u32 = 3_000;
-/// Whoever gives out the shares of a cluster that has just started listens for a second, and knows of no savings before.
+/// After startup, global admission control collects reports for a second and credits no burst capacity until then.
 const LISTENS_FOR: Duration = Duration::from_secs(2);
-/// What is used in the loud minute, as a part of what was promised for it and saved before.
+/// Consumption during the burst, relative to provisioned plus accrued capacity.
 const BOUND: RangeInclusive<f64> = 0.97..=1.03;
 
-/// Plays it.
+/// Runs the scenario.
 ///
 /// # Errors
-/// If the cluster refuses to be asked.
+/// If a request to the cluster fails.
 pub(super) async fn play(stage: &Stage) -> Result<Shown, BenchError> {
     sleep(LISTENS_FOR).await;
-    // Savings begin with the table.
+    // Burst capacity accrues from table creation.
     let began = Instant::now();
     stage.make(TABLE, Some(UNITS as u64)).await?;
     let order = |rate, clients| Order {
@@ -38,7 +38,7 @@ pub(super) async fn play(stage: &Stage) -> Result<Shown, BenchError> {
         pace: Pace::PerSecond(rate),
         clients,
     };
-    // Within 1.4 s a table may spend half of its savings, so even the short loud time is long enough for all of them.
+    // A table can spend half its burst capacity in 1.4 s, so even the short burst uses it all.
     let (quiet_lasts, loud_lasts) = stage.either((300, 60), (20, 12));
     let clients = Clients::start(order(QUIET, 4), began)?;
     sleep(Duration::from_secs(quiet_lasts)).await;
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn what_was_saved_comes_on_top_of_what_was_promised() {
-        // In 10 s at 20 a second 1,800 units are saved; in 10 s more 2,000 come.
+        // 10 s at 20 per second accrue 1,800 units; the next 10 s provide 2,000.
         let shown = |every_us| {
             let answers = steady(0, 10_000, 50_000).followed_by(steady(10_000, 20_000, every_us));
             judge(answers, Duration::from_secs(10), Duration::from_secs(20))

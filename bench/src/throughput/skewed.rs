@@ -1,7 +1,8 @@
-//! Scenario a: a table gets all that it was promised, although one of its partitions has all the load, and whichever
-//! routers it comes through.
+//! Scenario a: a table gets its full provisioned throughput even if one partition has all the load, through any
+//! routers.
 //!
-//! That partition may take no more than the whole table. So it is split first, and the savings of the table are spent.
+//! The partition's limit is no higher than the table's, so the scenario first waits for a split and drains the burst
+//! capacity.
 
 use super::answers::Answers;
 use super::clients::{Access, Clients, Order, Pace};
@@ -14,26 +15,25 @@ use std::ops::{Range, RangeInclusive};
 use std::time::{Duration, Instant};
 
 const TABLE: &str = "skewed";
-/// Write units of the table, and what clients ask for, a second.
+/// Provisioned and offered write units per second.
 const UNITS: f64 = 1_000.0;
 const ASKED: f64 = 3_000.0;
 const KEYS: usize = 1_000;
 const CLIENTS: u32 = 64;
-/// How long it may take until the partition is split, then until the table has made up for what it could not use
-/// meanwhile, and then until everybody has taken that up.
+/// Time allowed for the split, for spending the burst capacity accrued meanwhile, and for settling.
 const SPLIT_WITHIN: Duration = Duration::from_secs(60);
 const SPENT_WITHIN: Duration = Duration::from_secs(120);
 const SETTLED_AFTER: Duration = Duration::from_secs(12);
-/// What a table may get, as a part of what it was promised.
+/// Allowed throughput, relative to provisioned.
 const BOUND: RangeInclusive<f64> = 0.97..=1.03;
 
 /// A part of the scenario: through which routers requests came, and when.
 type Part = (&'static str, Range<Duration>);
 
-/// Plays it.
+/// Runs the scenario.
 ///
 /// # Errors
-/// If the cluster refuses to be asked.
+/// If a request to the cluster fails.
 pub(super) async fn play(stage: &Stage) -> Result<Shown, BenchError> {
     stage.make(TABLE, Some(UNITS as u64)).await?;
     let (partitions, numbers) = stage.neighbours(TABLE, KEYS).await?;

@@ -17,19 +17,19 @@ const KEY: &str = "key";
 const KEYS: usize = 1_000;
 const CLIENTS: u32 = 64;
 
-/// The machine is the limit from here on, in percent of all processors.
+/// The saturation threshold, in percent of all CPUs.
 const BUSY: f64 = 90.0;
-/// After so many seconds of that the scenario may end.
+/// Seconds of saturation after which the scenario may end.
 const BUSY_FOR: usize = 15;
-/// Around a split: how long before it is seen it may have been made, and how long clients may take to notice it.
+/// Margin around an observed split, for detection delay before it and client adaptation after it.
 const AROUND: Duration = Duration::from_secs(1);
-/// Times between two splits that are shorter say nothing about rates.
+/// Shorter periods between splits give no meaningful rate.
 const LEVEL_MIN: Duration = Duration::from_secs(4);
-/// How much more a split must bring at least, as a factor. One of many partitions may have been split.
+/// Minimum throughput gain per split. Small, because just one of many partitions may have split.
 const RISE_MIN: f64 = 1.05;
 const GAP_MAX: Duration = Duration::from_millis(50);
 
-/// A time without splits.
+/// A period without splits.
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Level {
     per_second: f64,
@@ -41,10 +41,10 @@ fn order(stage: &Stage, table: &'static str, numbers: Vec<u32>) -> Order {
     Order { routers: stage.routers.clone(), table, access, keys, pace, clients: CLIENTS }
 }
 
-/// Plays scenario d.
+/// Runs scenario d.
 ///
 /// # Errors
-/// If the cluster refuses to be asked.
+/// If a request to the cluster fails.
 pub(super) async fn play_range(stage: &Stage) -> Result<Shown, BenchError> {
     stage.make(RANGE, None).await?;
     let (_, numbers) = stage.neighbours(RANGE, KEYS).await?;
@@ -57,7 +57,7 @@ pub(super) async fn play_range(stage: &Stage) -> Result<Shown, BenchError> {
     Ok(judge_range(&clients.end(), watch.splits(), watch.busy(), end))
 }
 
-/// Whether the machine has been the limit for a while.
+/// Whether the machine has been saturated for long enough.
 fn is_full(busy: &[(Duration, f64)]) -> bool {
     busy.len() >= BUSY_FOR && busy[busy.len() - BUSY_FOR..].iter().all(|(_, percent)| *percent >= BUSY)
 }
@@ -115,10 +115,10 @@ fn judge_range(answers: &Answers, splits: &[Duration], busy: &[(Duration, f64)],
     }
 }
 
-/// Plays scenario e.
+/// Runs scenario e.
 ///
 /// # Errors
-/// If the cluster refuses to be asked.
+/// If a request to the cluster fails.
 pub(super) async fn play_key(stage: &Stage) -> Result<Shown, BenchError> {
     stage.make(KEY, None).await?;
     let began = Instant::now();
@@ -166,7 +166,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// 1,000 writes a second for 10 s, twice as many from then on, and as many as said after 20 s.
+    /// 1,000 writes per second for 10 s, 2,000 for 10 s, then one every `last_every_us`.
     fn range(last_every_us: usize, busy_percent: f64) -> Shown {
         let answers = steady(0, 10_000, 1_000).followed_by(steady(10_000, 20_000, 500));
         let answers = answers.followed_by(steady(20_000, 30_000, last_every_us));

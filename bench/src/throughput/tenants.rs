@@ -1,10 +1,10 @@
-//! Scenario c: one tenant's flood does not slow another one down.
+//! Scenario c: one tenant's flood does not slow another down.
 //!
-//! A flood takes processor time from whoever shares the machine with its senders, and here all do. So it is sent in turn
-//! to the cluster and to a port that refuses everything, and what the other tenant sees is compared.
+//! The flooding clients compete for this machine's CPUs. As a control, the flood alternates between the cluster and a
+//! stub that rejects everything, and the other tenant's latencies are compared.
 //!
-//! The writes that the flooded table is entitled to take processors and disks too, and no admission can change that. To
-//! tell their part from that of the flood, there are turns in which only they go to the cluster.
+//! The flooded table's admitted writes also use CPU and disk, which admission control cannot prevent. A third phase
+//! sends only those to the cluster, to isolate their effect.
 
 use super::answers::Answers;
 use super::clients::{Access, Clients, Order, Pace};
@@ -19,31 +19,31 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const PHASE: &str = "tenants";
-/// The table of the tenant who floods, and what is sent to it, as a multiple of its limit.
+/// The flooding tenant's table, and its offered load relative to its limit.
 const FLOODED: &str = "flooded";
 const FLOOD: f64 = 10.0;
-/// The clients who send it.
+/// Number of flooding clients.
 const FLOODERS: f64 = 64.0;
-/// The table of the other one, and how many reads a second it has.
+/// The other tenant's table, and its reads per second.
 const CALM: &str = "calm";
 const READS: f64 = 500.0;
 const KEYS: u32 = 1_000;
-/// How much longer the slowest hundredth of the reads may take.
+/// Maximum p99 ratio of the reads.
 const RATIO_MAX: f64 = 1.2;
-/// Where floods go, in the order of the figures, and how many times the limit the cluster gets then.
+/// Flood destinations in report order, each with the cluster's load relative to the limit.
 const PLACES: [(&str, f64); 3] = [
     ("the flood goes to the cluster", FLOOD),
     ("it is refused elsewhere", 0.0),
     ("only its limit goes to the cluster", 1.0),
 ];
 
-/// The times that count, for each place.
+/// Measured periods per destination.
 type Periods = [Vec<Range<Duration>>; PLACES.len()];
 
-/// Plays it, with a flooded table of so many write units a second.
+/// Runs the scenario with a flooded table of `units` write units per second.
 ///
 /// # Errors
-/// If the cluster refuses to be asked, or lets the flood through.
+/// If a request to the cluster fails, or the flood is not throttled.
 pub(super) async fn play(stage: &Stage, units: u32) -> Result<Shown, BenchError> {
     stage.make(FLOODED, Some(units.into())).await?;
     stage.make(CALM, None).await?;
@@ -62,7 +62,7 @@ pub(super) async fn play(stage: &Stage, units: u32) -> Result<Shown, BenchError>
         },
         began,
     )?;
-    // What the flooded table has saved meanwhile is spent before anything counts.
+    // Drain the flooded table's burst capacity before measuring.
     let (turns, before, lasts) = stage.either((5, 6, 10), (3, 4, 4));
     let flood = |routers, limits: f64| {
         let (table, access, pace) = (FLOODED, Access::Write, Pace::PerSecond(limits * f64::from(units)));
@@ -71,7 +71,7 @@ pub(super) async fn play(stage: &Stage, units: u32) -> Result<Shown, BenchError>
     };
     let mut periods = Periods::default();
     for turn in 0..turns {
-        // Each place is the first one in its turn.
+        // Rotate which destination goes first.
         for place in (turn..turn + PLACES.len()).map(|place| place % PLACES.len()) {
             let (name, to_cluster) = PLACES[place];
             let parts =
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn medians_of_all_turns_are_compared() {
-        // Reads take as many microseconds as milliseconds have gone by.
+        // A read's latency in microseconds equals its time in milliseconds.
         let reads = steady(0, 60_000, 1_000);
         let turn = |second| Duration::from_secs(second)..Duration::from_secs(second + 1);
         let judged = |flooded: [u64; 3], elsewhere: [u64; 3]| {

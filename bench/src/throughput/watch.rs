@@ -1,4 +1,4 @@
-//! What becomes of a table while clients use it: when its partitions are split, and how busy the machine is.
+//! Monitors a table's splits and the machine's CPU utilization under load.
 
 use crate::error::BenchError;
 use crate::machine::{self, Moment};
@@ -8,31 +8,31 @@ use tokio::time::sleep;
 
 const PHASE: &str = "polling partitions";
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// How often partitions are counted. Each time the catalogue and their leaders are asked.
+/// Poll interval of the partition count. Each poll queries the catalogue and the leaders.
 const COUNT_EVERY: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Follows a table. All times count from the beginning of the scenario.
+/// A table monitor. Times are relative to the start of the scenario.
 pub struct Watch<'a> {
     client: &'a Client,
     table: &'static str,
     began: Instant,
     partitions: usize,
-    /// When they were counted last.
+    /// Time of the last poll.
     asked: Instant,
-    /// When a further partition was there.
+    /// When each new partition appeared.
     splits: Vec<Duration>,
-    /// Since when processor time is counted.
+    /// The last CPU sample.
     counted: (Instant, Option<Moment>),
-    /// How busy all processors were up to a moment, in percent: about one figure for each second.
+    /// CPU utilization in percent, sampled about once per second.
     busy: Vec<(Duration, f64)>,
 }
 
 impl<'a> Watch<'a> {
-    /// Begins to follow a table.
+    /// Starts monitoring a table.
     ///
     /// # Errors
-    /// If the cluster does not say which partitions there are.
+    /// If its partitions cannot be listed.
     pub async fn start(
         client: &'a Client,
         table: &'static str,
@@ -45,12 +45,12 @@ impl<'a> Watch<'a> {
         Ok(Watch { client, table, began, partitions, asked, splits, counted, busy })
     }
 
-    /// Looks on for a while.
+    /// Polls for this duration.
     pub async fn look(&mut self, lasts: Duration) {
         self.until(lasts, |_| false).await;
     }
 
-    /// Looks on until something is so, but not longer than this.
+    /// Polls until a condition holds or `patience` elapses.
     pub async fn until(&mut self, patience: Duration, is_so: impl Fn(&Watch<'a>) -> bool) {
         let since = Instant::now();
         while since.elapsed() < patience && !is_so(self) {
@@ -65,7 +65,7 @@ impl<'a> Watch<'a> {
         &self.splits
     }
 
-    /// How busy all processors were up to a moment, in percent, about once a second.
+    /// CPU utilization in percent, sampled about once per second.
     pub fn busy(&self) -> &[(Duration, f64)] {
         &self.busy
     }
@@ -76,7 +76,7 @@ impl<'a> Watch<'a> {
         }
         self.asked = Instant::now();
         let at = self.began.elapsed();
-        // If nobody answers now, the next look asks again.
+        // On failure, the next poll retries.
         let Ok(partitions) = self.client.heat(self.table).await else { return };
         let more = partitions.len().saturating_sub(self.partitions);
         self.splits.extend(std::iter::repeat_n(at, more));

@@ -1,7 +1,7 @@
-//! Clients that do random operations on a few keys, and the history of what they saw.
+//! Clients that run random operations on a few keys and record the history.
 //!
-//! Keys are replaced by others each second. So the history of each key stays short enough for an exact search, however
-//! fast the target is. No two runs share a key, because a history begins with nothing.
+//! Keys rotate every second, so that each key's history stays short enough for an exhaustive search on any target. Runs
+//! never share keys, because a history must start from an absent item.
 
 use super::way::{Way, unheard};
 use crate::random::Random;
@@ -17,32 +17,32 @@ use tokio::time::sleep;
 
 /// How long the same keys are used.
 const KEYS_LAST: Duration = Duration::from_secs(1);
-/// Most operations of a history, which is held in memory: some hundred MB.
+/// Maximum history length; a few hundred MB of memory.
 const OPERATIONS_MAX: usize = 1_000_000;
-/// Pause of a client whose operation has failed.
+/// Backoff after a failed operation.
 const FAILED_PAUSE: Duration = Duration::from_millis(100);
 /// Distance between the numbers of successive puts; all increments together add less.
 const PUT_STEP: i64 = 10_000_000;
-/// Most wrong answers that are kept to be shown.
+/// Maximum number of invalid responses kept for the report.
 const WRONG_MAX: usize = 10;
 
-/// How much is asked.
+/// The workload's parameters.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     /// Clients, each with one operation at a time.
     pub clients: u32,
     /// Keys that they share.
     pub keys: u32,
-    /// For how long.
+    /// Duration.
     pub lasts: Duration,
 }
 
-/// What all clients have seen.
+/// The clients' observations.
 #[derive(Debug)]
 pub struct Seen {
     /// Every operation, and how it ended.
     pub history: History,
-    /// Answers that no failure explains.
+    /// Invalid responses, which no failure explains.
     pub wrong: BTreeSet<String>,
     /// How long it took.
     pub took: Duration,
@@ -52,7 +52,7 @@ struct Run<W> {
     way: W,
     plan: Plan,
     stop: Arc<AtomicBool>,
-    /// What the names of this run's keys begin with.
+    /// This run's key prefix.
     name: String,
     began: Instant,
     history: RefCell<History>,
@@ -60,9 +60,8 @@ struct Run<W> {
     put_last: Cell<i64>,
 }
 
-/// Lets clients loose until the time is up, or `stop` becomes true, or the history is long enough. Then reads all keys
-/// once more, so that what was lost is noticed, and deletes their items. Must run in a
-/// [`LocalSet`](tokio::task::LocalSet).
+/// Runs the clients until the time is up, `stop` is set or the history is full. Then reads every key to detect lost
+/// writes, and deletes the items. Must run in a [`LocalSet`](tokio::task::LocalSet).
 pub async fn run<W: Way>(way: W, plan: Plan, stop: Arc<AtomicBool>) -> Seen {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let run = Rc::new(Run {
@@ -90,7 +89,7 @@ pub async fn run<W: Way>(way: W, plan: Plan, stop: Arc<AtomicBool>) -> Seen {
 impl<W: Way> Run<W> {
     async fn client(self: Rc<Self>, number: u64) {
         let mut random = Random(number);
-        // What this client knows of a key, so that its conditions hold now and then.
+        // The last observed value, so that conditions sometimes succeed.
         let mut seen: Option<(String, Image)> = None;
         loop {
             let key = self.key(random.below(u64::from(self.plan.keys)));
@@ -122,7 +121,7 @@ impl<W: Way> Run<W> {
         format!("{}-{era}-{number}", self.name)
     }
 
-    /// A number that nobody has put.
+    /// A number not written before.
     fn fresh(&self) -> i64 {
         self.put_last.set(self.put_last.get() + PUT_STEP);
         self.put_last.get()
@@ -139,14 +138,14 @@ impl<W: Way> Run<W> {
         }
     }
 
-    /// Does an operation and writes it down.
+    /// Executes and records an operation.
     async fn ask(&self, client: u64, key: &str, request: Request) -> Outcome {
         let now = || u64::try_from(self.began.elapsed().as_micros()).expect("a run is shorter than an age");
         let id = self.history.borrow_mut().invoke(now(), client, key, request);
         let asked = self.way.ask(key, request).await;
         let outcome = asked.unwrap_or_else(|reason| {
             self.note_wrong(format!("{request}: {reason}"));
-            // An answer without a meaning says nothing about the outcome.
+            // An invalid response leaves the outcome unknown.
             unheard(request)
         });
         let recorded = self.history.borrow_mut().respond(now(), id, outcome);
@@ -161,8 +160,7 @@ impl<W: Way> Run<W> {
         }
     }
 
-    /// Reads every key once more, and removes what is there. Ends at the first failure: a target that is gone would
-    /// make each key wait.
+    /// Reads and deletes every key. Stops at the first failure, since an unreachable target would time out on each.
     async fn end(&self) {
         let keys = self.history.borrow().keys();
         for key in &keys {

@@ -1,7 +1,7 @@
-//! How clients ask a target for the operations of a history, and what its answers mean.
+//! Transports that execute a history's operations and classify the responses.
 //!
-//! A key of the history is an item with one number. Nothing is asked again here, because what becomes of retries is
-//! part of what is verified.
+//! Each key is an item that holds one number. This layer never retries, because retry behaviour is part of what is
+//! verified.
 
 use crate::target::http::Http;
 use crate::target::items::{PARTITION, SORT};
@@ -20,19 +20,19 @@ const TABLE: &str = "evenkeel-verify";
 /// The sort key of all items.
 const PLACE: &str = "0";
 const NUMBER: &str = "n";
-/// Patience with an answer over HTTP; the native client has its own.
+/// HTTP request timeout; the native client has its own.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A way to ask a target.
+/// A transport to the target.
 pub trait Way: 'static {
-    /// Asks once. An error is an answer that no failure explains.
+    /// Sends one request. An error is a response that no failure explains.
     fn ask(&self, key: &str, request: Request) -> impl Future<Output = Result<Outcome, String>>;
 
-    /// Ends its connections.
+    /// Closes the connections.
     fn close(&self) -> impl Future<Output = ()>;
 }
 
-/// How an operation ended of which nothing was heard.
+/// The outcome of an operation that got no response.
 pub fn unheard(request: Request) -> Outcome {
     if request.writes() { Outcome::Unknown } else { Outcome::Failed }
 }
@@ -42,17 +42,17 @@ async fn prepare(target: &impl Target) -> Result<(), Fault> {
     target.prepare(&dataset).await
 }
 
-/// By the native client.
+/// The native transport.
 pub struct ByQuic {
     client: Client,
     items: Items,
 }
 
 impl ByQuic {
-    /// Connects, and makes the table if it is not there.
+    /// Connects, and creates the table if needed.
     ///
     /// # Errors
-    /// Why the cluster cannot be asked.
+    /// If either fails.
     pub async fn connect(target: &Native) -> Result<ByQuic, Fault> {
         prepare(target).await?;
         let client = target.client().await?;
@@ -100,7 +100,7 @@ impl Way for ByQuic {
             Request::Increment { by } => self.items.update(place).add(NUMBER, by).returning_new().await,
         };
         match written {
-            // Only increments ask for it.
+            // Only increments request the new item.
             Ok(Written { new: Some(item), .. }) => saw(Some(&item)),
             Ok(_) => Ok(Outcome::Ok { returned: None }),
             Err(error) => ended(request, error),
@@ -121,7 +121,7 @@ fn saw(item: Option<&StoredItem>) -> Result<Outcome, String> {
     Ok(Outcome::Ok { returned: Some(image) })
 }
 
-/// The meaning of an error of the client.
+/// Classifies a client error.
 fn ended(request: Request, error: Error) -> Result<Outcome, String> {
     match error {
         Error::ConditionFailed { .. } if matches!(request, Request::PutIf { .. }) => {
@@ -136,14 +136,14 @@ fn ended(request: Request, error: Error) -> Result<Outcome, String> {
     }
 }
 
-/// Over HTTP.
+/// The HTTP transport.
 pub struct OverHttp(Connections);
 
 impl OverHttp {
-    /// Connects, and makes the table if it is not there.
+    /// Connects, and creates the table if needed.
     ///
     /// # Errors
-    /// Why the endpoint cannot be asked.
+    /// If either fails.
     pub async fn connect(target: &Http, clients: u32) -> Result<OverHttp, Fault> {
         prepare(target).await?;
         Ok(OverHttp(target.connections(clients).await?))
@@ -205,7 +205,7 @@ fn over_http(key: &str, request: Request) -> (&'static str, Value) {
     }
 }
 
-/// The meaning of an answer over HTTP.
+/// Classifies an HTTP response.
 fn meaning(request: Request, answer: Answer) -> Result<Outcome, String> {
     let is_servers_fault = answer.status >= 500;
     let body = match answer.success() {

@@ -1,43 +1,44 @@
-//! What one partition may take of its core.
+//! Per-partition admission control on a core.
 //!
-//! Loads are capacity units of writes, and a third of those of reads. Each partition has an allotment of its own, and may
-//! take more as long as there is room: so it may use all of what its table was promised, wherever the keys lie that are
-//! asked for. When there is none, each is left with its allotment, and no neighbour can take that away.
+//! Load is write capacity units plus a third of read units. Each partition has an allocated capacity and may burst
+//! above it while the core has headroom, so it can use its table's full throughput however skewed the keys are. Without
+//! headroom each partition is held to its allocation, which no neighbour can take away.
 //!
 //! Source: "Amazon DynamoDB: A Scalable, Predictably Performant, and Fully Managed NoSQL Database Service" (USENIX ATC
-//! 2022), on bursting, and on the buckets of partitions that stay behind global admission control.
+//! 2022), on bursting and on the partition-level buckets behind global admission control.
 
 use crate::{Bucket, Room};
 use evenkeel_model::Units;
 
-/// So much of its allotment a partition may save up.
+/// A partition may accumulate this much unused allocation as burst capacity.
 const SAVED_US_MAX: u64 = 300_000_000;
-/// More debt than it could pay off in this time is forgotten: it comes from requests that began while there was room.
+/// Debt that would take longer than this to repay is forgiven: it comes from requests admitted while there was
+/// headroom.
 const DEBT_US_MAX: u64 = 10_000_000;
-/// The time over which the highest load is averaged.
+/// Averaging window of the peak load.
 const PEAK_OVER_US: u64 = 10_000_000;
 
-/// Whether a partition may take a load.
+/// The admission decision for a request to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may.
+    /// Admitted.
     Go,
-    /// No: it takes as much already as any partition may.
+    /// Rejected: the partition has reached the per-partition cap.
     KeyRange,
-    /// No: it has used up its allotment, and there is no room for more.
+    /// Rejected: its allocation is exhausted and the core has no headroom.
     NoRoom,
 }
 
-/// What one partition takes and may take. Times are microseconds of a clock that never goes back.
+/// The usage and limits of one partition. Times are monotonic microseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Allotment {
-    /// What any partition may take, one second deep.
+    /// The per-partition cap; holds one second of tokens.
     cap: Bucket,
-    /// What it may take whatever others do, one second deep.
+    /// The guaranteed allocation; holds one second of tokens.
     allotted: Bucket,
-    /// What comes into the second bucket in a second.
+    /// Refill rate of the allocation bucket, per second.
     rate: Units,
-    /// What has not fitted in there.
+    /// Burst capacity: the overflow of that bucket.
     savings: Units,
     /// The load since `counted_us`.
     used: Units,
@@ -45,22 +46,22 @@ pub struct Allotment {
     peak: Units,
 }
 
-/// What so much in this time is in a second.
+/// Converts units over a time span to units per second.
 pub(crate) fn per_second(units: Units, span_us: u64) -> Units {
     let rate = i128::from(units.0) * 1_000_000 / i128::from(span_us.max(1));
     Units(i64::try_from(rate).unwrap_or(i64::MAX))
 }
 
 impl Allotment {
-    /// Of a partition that may take `cap` a second, and is allotted all of it.
+    /// Starts with both the cap and the allocation at `cap` per second.
     pub fn new(cap: Units, now_us: u64) -> Allotment {
         let bucket = Bucket::full(cap, cap, now_us);
         let (savings, used, peak) = (Units::ZERO, Units::ZERO, Units::ZERO);
         Allotment { cap: bucket, allotted: bucket, rate: cap, savings, used, counted_us: now_us, peak }
     }
 
-    /// Changes what it may take in a second from now on. While the partition takes anything, and before it does so after a
-    /// rest, this must be called once a second, whether anything has changed or not.
+    /// Sets the per-second limits. Must be called once per second while the partition is active, even if they are
+    /// unchanged, and before the first request after an idle period.
     pub fn change(&mut self, cap: Units, allotted: Units, now_us: u64) {
         self.save(now_us);
         self.cap.change(cap, cap, now_us);
@@ -74,7 +75,7 @@ impl Allotment {
         }
     }
 
-    /// Takes a load, if the verdict is that it may.
+    /// Decides whether to admit a load, and charges it if so.
     pub fn take(&mut self, load: Units, room: Room, now_us: u64) -> Verdict {
         self.save(now_us);
         self.cap.fill(now_us);
@@ -89,7 +90,7 @@ impl Allotment {
         Verdict::Go
     }
 
-    /// Takes what a request has cost beyond what was taken for it before; gives back a negative amount.
+    /// Charges the difference between a request's actual and prepaid cost. A negative amount is a refund.
     pub fn settle(&mut self, load: Units) {
         for bucket in [&mut self.cap, &mut self.allotted] {
             bucket.settle(load);
@@ -98,17 +99,17 @@ impl Allotment {
         self.used += load;
     }
 
-    /// The highest load of 10 s so far, a second.
+    /// The highest 10 s average load so far, per second.
     pub fn peak(&self) -> Units {
         self.peak
     }
 
-    /// Goes on from the highest load of the partition that this one was a part of.
+    /// Inherits the peak load of the parent partition.
     pub fn inherit(&mut self, peak: Units) {
         self.peak = self.peak.max(peak);
     }
 
-    /// Takes a load although the allotment is used up, if there is room.
+    /// Admits a load above the allocation if there is headroom.
     fn burst(&mut self, load: Units, room: Room) -> bool {
         let debt = -self.allotted.level();
         assert!(debt >= Units::ZERO, "burst capacity is used only after the allocated capacity");
@@ -118,7 +119,7 @@ impl Allotment {
             Room::None => false,
         };
         if may {
-            // What is taken while there is plenty harms nobody, and must not count when that is over.
+            // Bursting with ample headroom is harmless and must not leave debt for later.
             self.allotted.forgive(0);
             if room == Room::Scarce {
                 self.savings -= debt + load;
@@ -127,7 +128,7 @@ impl Allotment {
         may
     }
 
-    /// Keeps what does not fit into the bucket.
+    /// Adds the bucket's overflow to the burst capacity.
     fn save(&mut self, now_us: u64) {
         let spilled = self.allotted.fill(now_us);
         if spilled > Units::ZERO {
@@ -146,14 +147,14 @@ mod tests {
         Units::whole(units)
     }
 
-    /// A partition that may take 1,000 a second, and is allotted 100.
+    /// A partition with a cap of 1,000 and an allocation of 100 per second.
     fn partition() -> Allotment {
         let mut allotment = Allotment::new(units(1000), 0);
         allotment.change(units(1000), units(100), 0);
         allotment
     }
 
-    /// Asks for five a millisecond; yields how much was taken.
+    /// Requests five units per millisecond. Returns how many were admitted.
     fn flood(allotment: &mut Allotment, from_us: u64, seconds: u64, room: Room) -> u64 {
         let asked = (0..seconds * 5000).map(|turn| from_us + turn / 5 * 1000);
         asked.filter(|&now_us| allotment.take(Units::ONE, room, now_us) == Verdict::Go).count() as u64
@@ -205,7 +206,7 @@ mod tests {
         allotment.settle(units(299));
         assert_eq!(allotment.take(Units::ONE, Room::None, 2 * SECOND_US - 1000), Verdict::NoRoom);
         assert_eq!(allotment.take(Units::ONE, Room::None, 2 * SECOND_US + 1000), Verdict::Go);
-        // Thousands of requests may have begun while there was room.
+        // Thousands of requests may have been admitted while there was headroom.
         allotment.settle(units(900_000));
         assert_eq!(allotment.take(Units::ONE, Room::None, 13 * SECOND_US), Verdict::Go);
     }

@@ -1,26 +1,26 @@
-//! A bucket of tokens: it fills at a steady rate, and whoever uses throughput takes some out.
+//! A token bucket that allows debt.
 //!
-//! What a request costs is often known only afterwards. So a bucket gives as long as it is not empty, even more than it
-//! has, and gives nothing until that debt is paid off. In the long run exactly as much is taken as has come in.
+//! A request's cost is often known only afterwards. A non-empty bucket therefore grants any amount, then grants nothing
+//! until the debt is repaid. Long-run consumption equals the refill rate.
 
 use evenkeel_model::Units;
 
-/// How often a bucket is filled at most. In shorter steps, rounding would lose a part of low rates.
+/// Minimum refill interval. With shorter steps, rounding would lose tokens at low rates.
 const STEP_US: u64 = 1000;
 
-/// A bucket of tokens. Times are microseconds of a clock that never goes back.
+/// A token bucket. Times are monotonic microseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Bucket {
     level: Units,
-    /// What comes in a second.
+    /// Tokens added per second.
     rate: Units,
-    /// What fits in.
+    /// Capacity.
     most: Units,
     filled_us: u64,
 }
 
 impl Bucket {
-    /// A full bucket. `rate` is what comes in a second, `most` what fits in.
+    /// Creates a full bucket of capacity `most` that refills at `rate` per second.
     pub fn full(rate: Units, most: Units, now_us: u64) -> Bucket {
         Bucket { level: most, rate, most, filled_us: now_us }
     }
@@ -32,7 +32,7 @@ impl Bucket {
         self.level = self.level.min(most);
     }
 
-    /// Puts in what has come since the last time; yields what did not fit.
+    /// Adds the tokens accrued since the last refill. Returns the overflow.
     pub fn fill(&mut self, now_us: u64) -> Units {
         let span_us = now_us.saturating_sub(self.filled_us);
         if span_us < STEP_US {
@@ -54,22 +54,22 @@ impl Bucket {
         gives
     }
 
-    /// Takes what a request has cost beyond what was taken for it before; gives back a negative amount.
+    /// Charges the difference between a request's actual and prepaid cost. A negative amount is a refund.
     pub fn settle(&mut self, units: Units) {
         self.level = self.most.min(self.level - units);
     }
 
-    /// Forgets the part of a debt that would take longer than this to pay off.
+    /// Forgives debt that would take longer than `span_us` to repay.
     pub fn forgive(&mut self, span_us: u64) {
         self.level = self.level.max(-self.rate.in_span(span_us));
     }
 
-    /// What is in the bucket, or the debt.
+    /// The token balance; negative in debt.
     pub fn level(&self) -> Units {
         self.level
     }
 
-    /// How long it will be empty if nobody takes anything; nothing if no tokens come.
+    /// Time until tokens are available again, absent further use. `None` if the rate is zero.
     pub fn wait_us(&self) -> Option<u64> {
         if self.level > Units::ZERO {
             return Some(0);

@@ -1,66 +1,66 @@
-//! Which keys of a partition take the most, and whether it would help to split it.
+//! Detects a partition's hot keys and decides whether a split would help.
 //!
-//! Of every so much load one key is kept: some hundreds of ten seconds, in their order. So what is kept of a key is in
-//! proportion to what it takes, however many keys there are. The next key to be kept is drawn at random, because clients
-//! may ask for their keys in a steady rhythm.
+//! One key is sampled per fixed amount of load: a few hundred per ten seconds, kept in arrival order. A key's samples
+//! are thus proportional to its load, regardless of the number of keys. The sampling interval is randomized because
+//! clients may access keys periodically.
 
 use crate::allotment::per_second;
 use evenkeel_model::Units;
 use evenkeel_wire::message::{HotKey, Remedy};
 
-/// Keys that are kept at once.
+/// Maximum samples held.
 const SAMPLES_MAX: usize = 512;
-/// So many are wanted, if the load stays as it was.
+/// Target sample count under steady load.
 const SAMPLES_WANTED: i64 = 400;
-/// Bytes that are kept of a key.
+/// Sampled keys are truncated to this length.
 const KEY_BYTES_MAX: usize = 120;
-/// The least load of a request: an eventually consistent read of a small item.
+/// The minimum load of a request: an eventually consistent read of a small item.
 const STEP_MIN: Units = Units(Units::ONE.0 / 6);
-/// A partition that takes less than this part of its cap is left alone.
+/// A partition below this percentage of its cap needs no action.
 const HIGH_PERCENT: i64 = 70;
-/// Most keys that are told.
+/// Maximum hot keys reported.
 const HOT_KEYS_MAX: usize = 10;
-/// The least part of the load that makes a key worth telling.
+/// Minimum share of the load for a key to be reported.
 const HOT_PERMILLE_MIN: u64 = 10;
-/// A key that was kept less often may have been met by chance.
+/// A key sampled less often than this may be noise.
 const HOT_STEPS_MIN: u64 = 3;
 
-/// The keys that a partition is asked for. Times are microseconds of a clock that never goes back.
+/// Samples the keys requested from a partition. Times are monotonic microseconds.
 pub struct Heat {
     samples: Vec<Sample>,
-    /// So much load one step of a sample stands for.
+    /// The load that one sample step represents.
     step: Units,
-    /// The load until the next key is kept.
+    /// Load remaining until the next sample.
     until: Units,
     /// The load since `began_us`.
     load: Units,
     began_us: u64,
-    /// Whether the load was high when it was last looked at.
+    /// Whether the load was high at the last analysis.
     was_high: bool,
     dice: Dice,
 }
 
-/// What has come of a look at the keys.
+/// The result of analysing the samples.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// What is to be done.
+    /// The recommended action.
     pub remedy: Remedy,
-    /// The least key of the right half, if the partition is to be split.
+    /// The first key of the right child, if the partition should split.
     pub key: Option<Vec<u8>>,
-    /// The keys that take the most, in order.
+    /// The hottest keys, hottest first.
     pub keys: Vec<HotKey>,
 }
 
-/// A key that was kept.
+/// A sampled key.
 struct Sample {
     start: [u8; KEY_BYTES_MAX],
     bytes: u8,
     is_whole: bool,
-    /// How much load it stands for.
+    /// The load it represents.
     steps: u32,
 }
 
-/// Random numbers that need not be good ones (xorshift, Marsaglia 2003).
+/// A fast, low-quality PRNG (xorshift, Marsaglia 2003).
 struct Dice(u64);
 
 impl Dice {
@@ -71,7 +71,7 @@ impl Dice {
         self.0
     }
 
-    /// One of the numbers from 0 to `end`, without `end`.
+    /// Returns a number in `0..end`.
     fn below(&mut self, end: i64) -> i64 {
         (self.roll() >> 1).cast_signed() % end.max(1)
     }
@@ -85,14 +85,14 @@ impl Sample {
         Sample { start, bytes: bytes as u8, is_whole: bytes == key.len(), steps }
     }
 
-    /// The key, or its beginning.
+    /// The key, possibly truncated.
     fn key(&self) -> &[u8] {
         &self.start[..usize::from(self.bytes)]
     }
 }
 
 impl Heat {
-    /// No key is kept yet. All memory that will be needed is taken now.
+    /// Creates an empty sampler and preallocates all its memory.
     pub fn new(now_us: u64) -> Heat {
         Heat {
             samples: Vec::with_capacity(SAMPLES_MAX),
@@ -105,7 +105,7 @@ impl Heat {
         }
     }
 
-    /// A request for this key has been such a load.
+    /// Records the load of a request for `key`.
     pub fn note(&mut self, key: &[u8], load: Units) {
         self.load += load;
         self.until -= load;
@@ -127,7 +127,7 @@ impl Heat {
         self.samples.push(Sample::new(key, steps));
     }
 
-    /// Makes room: from now on, a step stands for more load.
+    /// Downsamples to free space: each step now represents more load.
     fn thin_out(&mut self) {
         let Heat { samples, step, dice, .. } = self;
         while samples.len() == SAMPLES_MAX {
@@ -140,13 +140,12 @@ impl Heat {
         }
     }
 
-    /// The keys that have taken the most since the last look, in order.
+    /// The hottest keys since the last analysis, hottest first.
     pub fn keys(&self) -> Vec<HotKey> {
         hottest(&self.samples)
     }
 
-    /// What is to be done about the load since the last look, and which keys it was for. `cap` is what the partition may
-    /// take in a second. To be called every ten seconds.
+    /// Analyses the load since the last call. `cap` is the partition's limit per second. Call every ten seconds.
     pub fn look(&mut self, cap: Units, now_us: u64) -> Found {
         let load = per_second(self.load, now_us.saturating_sub(self.began_us));
         let is_high = load.0.saturating_mul(100) >= cap.0.saturating_mul(HIGH_PERCENT);
@@ -176,7 +175,7 @@ fn steps<'a>(samples: impl IntoIterator<Item = &'a Sample>) -> u64 {
     samples.into_iter().map(|sample| u64::from(sample.steps)).sum()
 }
 
-/// The keys in their order, each with the load of all of its samples.
+/// The keys in sorted order, each with the total load of its samples.
 fn by_key<'a>(samples: impl IntoIterator<Item = &'a Sample>) -> Vec<(&'a Sample, u64)> {
     let mut all: Vec<(&Sample, u64)> =
         samples.into_iter().map(|sample| (sample, u64::from(sample.steps))).collect();
@@ -189,7 +188,7 @@ fn by_key<'a>(samples: impl IntoIterator<Item = &'a Sample>) -> Vec<(&'a Sample,
     all
 }
 
-/// The key that has half of the load before it; nothing if every key leaves less than a quarter on one side.
+/// The load-weighted median key. `None` if every key leaves less than a quarter of the load on one side.
 fn middle(samples: &[Sample]) -> Option<&[u8]> {
     let (all, total) = (by_key(samples), steps(samples));
     let mut before = 0u64;
@@ -204,7 +203,7 @@ fn middle(samples: &[Sample]) -> Option<&[u8]> {
     best.map(|(_, key)| key)
 }
 
-/// Whether the load moves through the keys in their order: what was asked for first is hardly asked for again.
+/// Whether access is sequential: keys requested early are rarely requested again.
 fn moves(samples: &[Sample]) -> bool {
     let (mut passed, total) = (0, steps(samples));
     let at = samples.iter().position(|sample| {
@@ -225,7 +224,7 @@ fn moves(samples: &[Sample]) -> bool {
     steps(second.iter().filter(is_there)) * 10 < steps(second)
 }
 
-/// The keys that take the most, in order.
+/// The hottest keys, hottest first.
 fn hottest(samples: &[Sample]) -> Vec<HotKey> {
     let (mut all, total) = (by_key(samples), steps(samples));
     all.retain(|(_, steps)| *steps >= HOT_STEPS_MIN && steps * 1000 >= total * HOT_PERMILLE_MIN);
@@ -245,7 +244,7 @@ mod tests {
     const WINDOW_US: u64 = 10_000_000;
     const CAP: Units = Units(1_000_000_000);
 
-    /// Ten seconds with so many requests a second, of the keys and loads that `ask` names.
+    /// Runs a ten-second window at `rate` requests per second, with keys and loads from `ask`.
     fn window(heat: &mut Heat, number: u64, rate: u64, ask: impl Fn(u64) -> (Vec<u8>, u64)) -> Found {
         for turn in number * rate * 10..(number + 1) * rate * 10 {
             let (key, load) = ask(turn);
@@ -254,7 +253,7 @@ mod tests {
         heat.look(CAP, (number + 1) * WINDOW_US)
     }
 
-    /// What is found in the second such window in a row.
+    /// The result of the second consecutive window.
     fn second(rate: u64, ask: impl Fn(u64) -> (Vec<u8>, u64)) -> Found {
         let mut heat = Heat::new(0);
         window(&mut heat, 0, rate, &ask);

@@ -1,7 +1,7 @@
-//! Admission: who may use how much throughput, and when.
+//! Admission control for tables and partitions.
 //!
-//! Plain state machines with the time as an argument. Routers and nodes run them; this crate does no IO, reads no clock
-//! and knows nothing of items. Amounts are [capacity units](evenkeel_model::units).
+//! Pure state machines that take the time as an argument and run in routers and nodes. This crate does no IO, reads no
+//! clock and knows nothing of items. Amounts are [capacity units](evenkeel_model::units).
 
 mod allotment;
 mod bucket;

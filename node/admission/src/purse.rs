@@ -1,8 +1,8 @@
-//! What one worker of a router, or one core of a node, may give out of the throughput of tables.
+//! Local token buckets: the share of each table's throughput that one router worker or node core may admit.
 //!
-//! Everybody who takes requests for a table has a share of its limit, and says twice a second how much of it was used.
-//! The [treasury](crate::Treasury) answers with the next share. Until the first answer a share is the whole limit, since
-//! a start must not throttle. Without answers the last share goes on, but for the savings in it.
+//! Each reports its usage twice per second, and global admission control responds with the next share. Until the first
+//! response the share is the full limit, so that startup never throttles. If responses stop, the last share stays in
+//! effect, minus its burst capacity.
 
 use crate::bucket::Bucket;
 use evenkeel_model::catalogue::{PartitionSettings, Rates};
@@ -12,17 +12,17 @@ use evenkeel_wire::message::{Shares, TableShare, TableUse, TakeShares};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-/// Most tables that shares are asked for at once.
+/// Maximum tables per share request.
 pub(crate) const TABLES_ASKED_MAX: usize = 256;
-/// A table that was not used for so long is forgotten. In half of that it saves as much as it can, and those who still
-/// know it have their shares of that already.
+/// A table unused for this long is evicted. Its burst capacity is full after half this time, and requesters that still
+/// track it already have their shares of that.
 const FORGOTTEN_AFTER_US: u64 = 600_000_000;
-/// Savings that come with a share are spent after so long.
+/// Burst capacity included in a share expires after this long.
 const SAVINGS_LAST_US: u64 = 2_000_000;
-/// When a limit changes, more debt than can be paid off in this time is forgotten: it was made under the former one.
+/// When a limit changes, debt that takes longer than this to repay is forgiven: it accrued under the old limit.
 pub(crate) const FORMER_DEBT_US: u64 = 1_000_000;
 
-/// What throughput is used for. Each has a limit of its own.
+/// Read or write access. Each has its own limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
     /// Reads.
@@ -34,12 +34,12 @@ pub enum Way {
 impl Way {
     pub(crate) const ALL: [Way; 2] = [Way::Read, Way::Write];
 
-    /// What the whole table may use this way in a second, if there is a limit.
+    /// The table-wide limit per second for this kind of access, if any.
     pub fn limit(self, settings: &PartitionSettings) -> Option<Units> {
         self.rate(limits(settings))
     }
 
-    /// The one of two rates that is for this way.
+    /// Selects the rate for this kind of access.
     pub(crate) fn rate(self, Rates { read_units, write_units }: Rates) -> Option<Units> {
         let units = match self {
             Way::Read => read_units,
@@ -48,7 +48,7 @@ impl Way {
         units.map(Units::whole)
     }
 
-    /// What was used this way.
+    /// Selects the usage for this kind of access.
     pub(crate) fn part(self, usage: Usage) -> Units {
         match self {
             Way::Read => usage.reads,
@@ -57,7 +57,7 @@ impl Way {
     }
 }
 
-/// What a whole table may use in a second.
+/// The table-wide limits per second.
 fn limits(settings: &PartitionSettings) -> Rates {
     match settings.throughput {
         Some(units) => Rates { read_units: Some(units.read_units), write_units: Some(units.write_units) },
@@ -65,14 +65,14 @@ fn limits(settings: &PartitionSettings) -> Rates {
     }
 }
 
-/// The shares of one worker or core. Times are microseconds of a clock that never goes back.
+/// The token buckets of one worker or core. Times are monotonic microseconds.
 #[derive(Debug)]
 pub struct Purse {
     asker: u64,
     tables: HashMap<TableId, Pocket>,
 }
 
-/// The share in one table.
+/// The buckets of one table.
 #[derive(Debug)]
 struct Pocket {
     /// The version of the settings that the limit is from.
@@ -84,7 +84,7 @@ struct Pocket {
     answered_us: u64,
 }
 
-/// A share, and what has become of it since the last word about it.
+/// A share and its usage since the last report.
 #[derive(Clone, Copy, Debug)]
 struct Allowance {
     bucket: Bucket,
@@ -94,15 +94,15 @@ struct Allowance {
 }
 
 impl Purse {
-    /// One without shares. `asker` is a number that nobody else has, drawn at random.
+    /// Starts with no shares. `asker` is a unique random id.
     pub fn new(asker: u64) -> Purse {
         Purse { asker, tables: HashMap::new() }
     }
 
-    /// Takes units of a table; those without a limit always give.
+    /// Charges units to a table. Always succeeds if the table has no limit.
     ///
     /// # Errors
-    /// For how many microseconds the share is used up.
+    /// The microseconds until tokens are available again.
     pub fn take(
         &mut self,
         table: TableId,
@@ -113,7 +113,7 @@ impl Purse {
     ) -> Result<(), u64> {
         let pocket = match way.limit(settings) {
             Some(_) => self.tables.entry(table).or_insert_with(|| Pocket::new(settings, now_us)),
-            // If there was a limit before, it has to hear that it is gone.
+            // Existing buckets must learn that the limit was removed.
             None => match self.tables.get_mut(&table) {
                 Some(pocket) => pocket,
                 None => return Ok(()),
@@ -131,7 +131,7 @@ impl Purse {
         Ok(())
     }
 
-    /// Takes what a request has cost beyond what was taken for it; gives back a negative amount.
+    /// Charges the difference between a request's actual and prepaid cost. A negative amount is a refund.
     pub fn settle(&mut self, table: TableId, way: Way, units: Units) {
         if let Some(allowance) = self.allowance(table, way) {
             allowance.bucket.settle(units);
@@ -139,15 +139,15 @@ impl Purse {
         }
     }
 
-    /// Takes note that a request of this cost found nothing and was turned away.
+    /// Records a throttled request of this cost.
     pub fn refuse(&mut self, table: TableId, way: Way, units: Units) {
         if let Some(allowance) = self.allowance(table, way) {
             allowance.refused += units;
         }
     }
 
-    /// The question for the next shares, which says how the present ones were used. If there are too many tables, it
-    /// is about the busiest ones; the others have their turn once more has come together.
+    /// Builds the request for the next shares, which reports current usage. With too many tables it covers the busiest;
+    /// the others follow once they have accumulated more usage.
     pub fn ask(&mut self, now_us: u64) -> TakeShares {
         self.tables.retain(|_, pocket| now_us.saturating_sub(pocket.used_us) < FORGOTTEN_AFTER_US);
         self.tables.values_mut().for_each(|pocket| pocket.end_savings(now_us));
@@ -160,7 +160,7 @@ impl Purse {
         TakeShares { asker: self.asker, tables }
     }
 
-    /// Takes the next shares.
+    /// Applies the next shares.
     pub fn receive(&mut self, shares: &Shares, now_us: u64) {
         for &TableShare { table, share } in &shares.tables {
             let Some(pocket) = self.tables.get_mut(&table) else { continue };
@@ -185,7 +185,7 @@ impl Pocket {
         Pocket { version: settings.version, limit, ways, used_us: now_us, answered_us: now_us }
     }
 
-    /// A share may be more than the limit while there are savings. Nobody may go on with that when no answers come.
+    /// Burst capacity can raise a share above the limit. That must end when responses stop.
     fn end_savings(&mut self, now_us: u64) {
         if now_us.saturating_sub(self.answered_us) < SAVINGS_LAST_US {
             return;
@@ -199,7 +199,7 @@ impl Pocket {
         }
     }
 
-    /// Takes newer settings. A share grows or shrinks with its limit.
+    /// Applies newer settings, scaling each share with its limit.
     fn renew(&mut self, settings: &PartitionSettings, now_us: u64) {
         assert!(settings.version > self.version, "settings never go back");
         let (before, limit) = (self.limit, limits(settings));
@@ -209,7 +209,7 @@ impl Pocket {
             match (allowance.as_mut(), way.rate(before), way.rate(limit)) {
                 (Some(_), Some(before), Some(limit)) if before == limit => {}
                 (Some(allowance), Some(before), Some(limit)) => {
-                    // The share may be one of the new limit already, if others have told of that first.
+                    // The share may already reflect the new limit, if another requester reported it first.
                     allowance.change(scaled(allowance.share, limit, before).min(limit), now_us);
                     allowance.bucket.forgive(FORMER_DEBT_US);
                 }
@@ -219,12 +219,12 @@ impl Pocket {
         (self.version, self.limit) = (settings.version, limit);
     }
 
-    /// How much was wanted since the last word about it.
+    /// Demand since the last report.
     fn wanted(&self) -> Units {
         self.ways.iter().flatten().map(|allowance| allowance.used + allowance.refused).sum()
     }
 
-    /// The word about it.
+    /// Builds the usage report.
     fn tell(&mut self, table: TableId) -> TableUse {
         let usage = |of: fn(&Allowance) -> Units| {
             let [reads, writes] = self.ways.map(|way| way.as_ref().map_or(Units::ZERO, of));
@@ -257,12 +257,12 @@ impl Allowance {
     }
 }
 
-/// What fits into the bucket of a share: what comes in a second, and at least one request.
+/// The bucket capacity for a share: one second of tokens, and at least one request.
 fn room(share: Units) -> Units {
     share.max(Units::ONE)
 }
 
-/// `units` in the proportion of `to` to `from`.
+/// Scales `units` by `to / from`.
 fn scaled(units: Units, to: Units, from: Units) -> Units {
     let scaled = i128::from(units.0) * i128::from(to.0) / i128::from(from.0.max(1));
     Units(i64::try_from(scaled).unwrap_or(i64::MAX))
@@ -281,7 +281,7 @@ mod tests {
         PartitionSettings { version, throughput, ..PartitionSettings::default() }
     }
 
-    /// Takes single writes until there are none; yields how many there were.
+    /// Admits single writes until throttled. Returns their count.
     fn drain(purse: &mut Purse, settings: &PartitionSettings, now_us: u64) -> u64 {
         let mut taken = 0;
         while taken < 1000 && purse.take(TABLE, settings, Way::Write, Units::ONE, now_us).is_ok() {

@@ -1,31 +1,31 @@
-//! Whether a core has time to spare.
+//! Estimates a core's headroom.
 //!
-//! Whatever a core is short of, its tasks run late. So a timer is set again and again, and what counts is how late it
-//! comes.
+//! Whichever resource a core lacks, its tasks run late. Headroom is therefore derived from the lag of a recurring
+//! timer.
 
-/// How late a timer may come on average while there is plenty of time, in microseconds. On a busy core without a queue
-/// it comes up to a millisecond late, because timers are looked after once a millisecond.
+/// Maximum average timer lag with ample headroom, in microseconds. A busy core without a backlog lags by up to a
+/// millisecond, because timers are polled once per millisecond.
 const PLENTY_US_MAX: f64 = 2_000.0;
-/// How late it may come on average before there is no time left.
+/// Average lag above which there is no headroom.
 const SCARCE_US_MAX: f64 = 10_000.0;
-/// No timer counts as later than this: the machine may have stood still, and that is over.
+/// Lag samples are clamped to this: a past stall of the machine says nothing about current load.
 const LATE_US_MAX: u64 = 40_000;
-/// The time over which lateness is averaged.
+/// Averaging window of the lag.
 const AVERAGED_OVER_US: f64 = 1_000_000.0;
 
-/// How much time there is to spare. Less is greater, so of two answers the greater one counts.
+/// Headroom level. Less headroom compares greater, so levels combine by maximum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Room {
-    /// Enough for everybody.
+    /// Enough for all partitions to burst.
     #[default]
     Plenty,
-    /// Some.
+    /// Little headroom.
     Scarce,
-    /// None.
+    /// No headroom.
     None,
 }
 
-/// How late the timers of a core come. Times are microseconds of a clock that never goes back.
+/// The timer lag of a core. Times are monotonic microseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Lateness {
     average_us: f64,
@@ -33,12 +33,12 @@ pub struct Lateness {
 }
 
 impl Lateness {
-    /// Of a core that has been idle until now.
+    /// Starts as for an idle core.
     pub fn new(now_us: u64) -> Lateness {
         Lateness { average_us: 0.0, noted_us: now_us }
     }
 
-    /// A timer has come so late. It stands for all the time since the last one.
+    /// Records a timer's lag, weighted by the time since the previous sample.
     pub fn note(&mut self, late_us: u64, now_us: u64) {
         let span_us = now_us.saturating_sub(self.noted_us) as f64;
         let weight = (span_us / AVERAGED_OVER_US).min(1.0);
@@ -47,7 +47,7 @@ impl Lateness {
         self.noted_us = now_us;
     }
 
-    /// How much time the core has to spare.
+    /// The core's current headroom.
     pub fn room(&self) -> Room {
         match self.average_us {
             late_us if late_us <= PLENTY_US_MAX => Room::Plenty,
@@ -63,7 +63,7 @@ mod tests {
 
     const PAUSE_US: u64 = 20_000;
 
-    /// Sets timers for so many seconds, all of which come so late; yields the time after that.
+    /// Fires timers for `seconds`, each `late_us` late. Returns the end time.
     fn run(lateness: &mut Lateness, from_us: u64, seconds: u64, late_us: u64) -> u64 {
         let mut now_us = from_us;
         while now_us < from_us + seconds * 1_000_000 {

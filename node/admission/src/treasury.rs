@@ -1,11 +1,11 @@
-//! Shares out the throughput of tables among all who take requests for them.
+//! Global admission control: divides each table's throughput among the routers and cores that serve it.
 //!
-//! Static shares would waste what one of them does not need while another one turns requests away. So each says twice a
-//! second what it needs, and gets its next share by that.
+//! Static shares would go unused at one requester while another throttles. Each therefore reports its demand twice per
+//! second and receives a matching share.
 //!
-//! What a table leaves unused is saved, up to five minutes of it, and given out on top of the limit later. In the long
-//! run exactly the limit is used, because whatever was used comes out of the savings, which may also become a debt. All
-//! of this may be lost at any time: a new treasury takes the shares as they are and begins with empty savings.
+//! Up to five minutes of unused throughput accumulate as burst capacity, granted later on top of the limit. All usage
+//! is charged to that balance, which can go negative, so long-run usage equals the limit. The state is soft: a new
+//! instance adopts the current shares and starts without burst capacity.
 
 use crate::bucket::Bucket;
 use crate::purse::{FORMER_DEBT_US, TABLES_ASKED_MAX, Way};
@@ -16,20 +16,20 @@ use evenkeel_wire::message::{Shares, TableShare, TableUse, TakeShares};
 use std::collections::HashMap;
 
 const SECOND_US: u64 = 1_000_000;
-/// How much of a limit can be saved.
+/// Maximum burst capacity, as time at the limit.
 const SAVED_US: u64 = 300 * SECOND_US;
-/// In how many seconds savings are given out and debts paid back, at the pace with which that begins.
+/// Seconds in which burst capacity is granted or debt repaid, at the initial rate.
 const SAVINGS_SPENT_IN_S: i64 = 2;
-/// How long a new treasury only listens. By then it has heard of everybody.
+/// How long a new instance only collects reports. By then every requester has reported.
 const LISTENING_US: u64 = SECOND_US;
-/// Whoever has said nothing for so long has no share any more.
+/// A requester that has not reported for this long loses its share.
 const SILENCE_US: u64 = 2 * SECOND_US;
-/// What an asker says first is about so much time.
+/// The period that a requester's first report is assumed to cover.
 const FIRST_SPAN_US: u64 = SECOND_US / 2;
-/// Tables that nobody has asked for in a day are forgotten, with their savings.
+/// Tables without requests for a day are evicted, with their burst capacity.
 const DAY_US: u64 = 24 * 60 * 60 * SECOND_US;
 
-/// What is known of all tables. Times are microseconds of a clock that never goes back.
+/// The admission state of all tables. Times are monotonic microseconds.
 #[derive(Debug)]
 pub struct Treasury {
     since_us: u64,
@@ -37,36 +37,36 @@ pub struct Treasury {
     tables: HashMap<TableId, Account>,
 }
 
-/// What is known of a table.
+/// The admission state of one table.
 #[derive(Debug)]
 struct Account {
     /// The version of the settings that the limit is from.
     version: u64,
     limit: Rates,
-    /// What was left unused, of reads and of writes; negative if too much was used.
+    /// Burst capacity for reads and writes; negative after overuse.
     savings: [Bucket; 2],
     askers: HashMap<u64, Asker>,
     asked_us: u64,
 }
 
-/// Somebody who gives out a share.
+/// A worker or core that holds a share.
 #[derive(Clone, Copy, Debug)]
 struct Asker {
     asked_us: u64,
-    /// The version of the settings that it went by.
+    /// The settings version it used.
     version: u64,
-    /// What it could give out in a second, on the average of the last one.
+    /// Its demand per second, averaged over the last second.
     needs: [Units; 2],
 }
 
 impl Treasury {
-    /// A treasury that knows nobody yet.
+    /// Creates an instance with no requesters.
     pub fn new(now_us: u64) -> Treasury {
         Treasury { since_us: now_us, looked_us: now_us, tables: HashMap::new() }
     }
 
-    /// Takes note of what an asker has used, and gives it its next shares. `limited_us` says for how long a table has
-    /// had its limit: one that nobody has asked for before was unused all that time.
+    /// Records a requester's usage and returns its next shares. `limited_us` returns how long a table has had its
+    /// limit: a table not seen before counts as unused for that time.
     pub fn give(&mut self, asked: &TakeShares, limited_us: impl Fn(&TableUse) -> u64, now_us: u64) -> Shares {
         self.forget_tables(now_us);
         let here_us = now_us.saturating_sub(self.since_us);
@@ -92,7 +92,7 @@ impl Treasury {
 }
 
 impl Account {
-    /// Of a table that was not used for so long.
+    /// Creates the account of a table that has been idle for `unused_us`.
     fn new(told: &TableUse, unused_us: u64, now_us: u64) -> Account {
         let savings = Way::ALL.map(|way| {
             let limit = way.rate(told.limit).unwrap_or(Units::ZERO);
@@ -104,7 +104,7 @@ impl Account {
         Account { version, limit, savings, askers: HashMap::new(), asked_us: now_us }
     }
 
-    /// Takes the limit of newer settings.
+    /// Applies the limit from newer settings.
     fn renew(&mut self, told: &TableUse, now_us: u64) {
         if told.version <= self.version {
             return;
@@ -118,7 +118,7 @@ impl Account {
         }
     }
 
-    /// Takes note of what an asker has used and refused.
+    /// Records what a requester has admitted and throttled.
     fn hear(&mut self, asker: u64, told: &TableUse, only_listens: bool, now_us: u64) {
         self.asked_us = now_us;
         self.askers.retain(|_, asker| now_us.saturating_sub(asker.asked_us) <= SILENCE_US);
@@ -131,8 +131,8 @@ impl Account {
             savings.settle(match before {
                 _ if only_listens => Units::ZERO,
                 Some(before) if before.version == self.version => used,
-                // Each new asker has had the whole limit, and others may have had a higher one. Together they make no debt
-                // of more than a second.
+                // Each new requester had the full limit, and others may have had a higher one. Cap their combined debt
+                // at one second.
                 _ => used.min(savings.level() + limit).max(Units::ZERO),
             });
             need(before.map(|before| (before.needs[way as usize], before.asked_us)), used + refused, now_us)
@@ -140,20 +140,20 @@ impl Account {
         self.askers.insert(asker, Asker { asked_us: now_us, version: told.version, needs });
     }
 
-    /// The next share of an asker that was heard just now.
+    /// The next share of a requester that has just reported.
     fn share(&self, asker: u64, told: &TableUse) -> Usage {
         let [reads, writes] = Way::ALL.map(|way| match way.rate(self.limit) {
             None => way.part(told.share),
             Some(limit) => {
                 let wanted = |asker: &Asker| {
                     let need = asker.needs[way as usize];
-                    // Some more than it needs, so that growing load is not held up.
+                    // Add a margin so that growing load is not throttled.
                     need + Units(need.0 / 5)
                 };
                 let total = limit + Units(self.savings[way as usize].level().0 / SAVINGS_SPENT_IN_S);
                 let everyone = self.askers.values().map(wanted).collect();
                 let fair = fair(total.max(Units::ZERO), everyone, wanted(&self.askers[&asker]));
-                // For load that comes from another side all of a sudden.
+                // A reserve for load that suddenly shifts between requesters.
                 fair + Units(limit.0 / 10 / count(self.askers.len()))
             }
         });
@@ -161,7 +161,7 @@ impl Account {
     }
 }
 
-/// What an asker needs in a second: from what it has wanted since its last word, and what it needed then.
+/// Estimates a requester's demand per second from the previous estimate and its demand since the last report.
 fn need(before: Option<(Units, u64)>, wanted: Units, now_us: u64) -> Units {
     let Some((former, asked_us)) = before else { return per_second(wanted, FIRST_SPAN_US) };
     let span_us = now_us.saturating_sub(asked_us);
@@ -173,9 +173,8 @@ fn per_second(units: Units, span_us: u64) -> Units {
     Units(i64::try_from(rate).unwrap_or(i64::MAX))
 }
 
-/// The part of a total for somebody who wants `own`, which is also among the wants of `everyone`. Nobody gets more than
-/// it wants while another one lacks something, and those who lack something get equal parts. What nobody wants is
-/// divided equally.
+/// The max-min fair share of `total` for the demand `own`, which is included in `everyone`. Any surplus is divided
+/// equally.
 fn fair(total: Units, mut everyone: Vec<Units>, own: Units) -> Units {
     everyone.sort_unstable();
     let mut rest = total.0;

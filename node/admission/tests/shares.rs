@@ -1,5 +1,5 @@
-//! Purses and a treasury, with a network between them that loses and delays answers: together they give out what a table
-//! may use, whoever is asked for it.
+//! Local token buckets and global admission control over a network that drops and delays responses. Together they must
+//! admit a table's limit, however the load is distributed.
 
 use evenkeel_admission::{Purse, Treasury, Way};
 use evenkeel_model::catalogue::{PartitionSettings, Throughput};
@@ -9,28 +9,28 @@ use std::mem;
 use std::ops::RangeInclusive;
 
 const TABLE: TableId = TableId(7);
-/// Writes that the table may take in a second at first.
+/// The table's initial limit, in writes per second.
 const LIMIT: u64 = 1000;
 const SECOND_US: u64 = 1_000_000;
 const STEP_US: u64 = 1000;
 const ASK_EVERY_US: u64 = SECOND_US / 2;
-/// Of what may be used, what is used at least and at most.
+/// Acceptable ratio of admitted throughput to the limit.
 const PROMISED: RangeInclusive<f64> = 0.97..=1.03;
 
 struct World {
     purses: Vec<Purse>,
-    /// Nobody answers while there is none.
+    /// While this is `None`, requests get no response.
     treasury: Option<Treasury>,
-    /// What each purse is still to be asked for, in thousandths of a write.
+    /// Outstanding demand per requester, in thousandths of a write.
     due: Vec<u64>,
-    /// When each answer arrives, and at which purse.
+    /// The arrival time and recipient of each response.
     answers: Vec<(u64, usize, Shares)>,
     lost_permille: u64,
     late_us_max: u64,
     random: u64,
-    /// When the table was made.
+    /// When the table was created.
     made_us: u64,
-    /// Writes that the table may take in a second, and the version of the settings that say so.
+    /// The table's limit in writes per second, and its settings version.
     limit: u64,
     version: u64,
     now_us: u64,
@@ -60,8 +60,7 @@ impl World {
         self.random % below
     }
 
-    /// Lets each purse be asked for so many writes a second. Yields how many were given out, of those that the table may
-    /// take in this time.
+    /// Offers each requester its `load` in writes per second. Returns the admitted writes as a fraction of the limit.
     fn run(&mut self, seconds: u64, load: &[u64]) -> f64 {
         let throughput = Some(Throughput { read_units: 1, write_units: self.limit });
         let settings =
@@ -90,7 +89,7 @@ impl World {
         f64::from(given) / (self.limit * seconds) as f64
     }
 
-    /// Lets a purse ask the treasury if it is time. Not all ask at the same moment.
+    /// Sends a requester's share request if it is due. Requests are staggered.
     fn ask(&mut self, at: usize) {
         let turn_us = at as u64 * ASK_EVERY_US / self.purses.len() as u64 / STEP_US * STEP_US;
         if self.now_us % ASK_EVERY_US != turn_us {
@@ -168,7 +167,7 @@ fn a_start_neither_throttles_at_once_nor_later_for_long() {
 
 #[test]
 fn what_is_left_unused_can_be_used_later_but_only_five_minutes_of_it() {
-    // The last one was made after 60 s, and nobody has used it yet.
+    // The last table was created after 60 s and is still unused.
     for (quiet_s, load, made_s, saved_s) in
         [(100, 50, 0, 90.0), (400, 50, 0, 300.0), (100, 0, 0, 100.0), (100, 0, 60, 40.0)]
     {

@@ -10,7 +10,7 @@ use evenkeel_host::{ObjectError, Objects};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-/// Checks that a base with all its parts, and an unbroken chain of logs, lead to the content. Reads no items.
+/// Checks that a complete snapshot and an unbroken chain of logs lead to the content. Reads no items.
 ///
 /// # Errors
 /// What is missing, or why the store cannot be read.

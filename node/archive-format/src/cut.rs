@@ -1,4 +1,4 @@
-//! Decides which entries belong to content as of a time.
+//! Decides which entries belong to a restore point.
 //!
 //! ```text
 //! partition 1   prepared ─── written ─────────│── closed
@@ -6,9 +6,9 @@
 //!                       decided               T
 //! ```
 //!
-//! All entries up to that time do. But a transaction that was decided by then may have written its items in one partition
-//! and not yet in another one. What it has prepared there shows that it is open, so the log is read on until it is not.
-//! Entries that were decided by the time count too, as if they had been made then.
+//! All entries up to T do. But a transaction decided by T may have been applied in only some of its partitions. Its
+//! prepare rows show that it is open, so the log is read until it is resolved. Later entries decided by T are included
+//! as if written then.
 
 use crate::wanted::Until;
 use evenkeel_model::aside::{Aside, kind_of};
@@ -18,48 +18,48 @@ use evenkeel_record::record::RecordHeader;
 use evenkeel_record::{PayloadView, Position};
 use std::collections::BTreeSet;
 
-/// The last entry that belongs to content, and what is open there.
+/// The last entry of a restore point, and the transactions open there.
 #[derive(Debug)]
 pub(crate) struct Cut {
     until: Until,
-    /// The last entry, without those that count as if they had been made before.
+    /// The last entry, excluding backdated ones.
     pub at: Position,
     /// The greatest timestamp up to there.
     pub time: Timestamp,
     /// Whether there was a later entry.
     is_passed: bool,
-    /// The keys of rows that transactions have prepared by then, unless these are over.
+    /// Keys of the prepare rows of transactions still unresolved.
     open: BTreeSet<Box<[u8]>>,
 }
 
-/// What of an entry belongs to content.
+/// How much of an entry belongs to the restore point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Share {
     Nothing,
     All,
-    /// All, with this place and time in its images.
+    /// All of it, with its images backdated to this position and time.
     AsOf(Position, Timestamp),
 }
 
 impl Cut {
-    /// Begins behind an entry; `time` is the greatest timestamp up to there.
+    /// Starts after an entry; `time` is the greatest timestamp up to it.
     pub fn new(until: Until, at: Position, time: Timestamp) -> Cut {
         Cut { until, at, time, is_passed: false, open: BTreeSet::new() }
     }
 
-    /// Takes note of a row that was there when it began.
+    /// Records a row that existed at the start.
     pub fn add_row(&mut self, key: &[u8]) {
         if kind_of(key) == Some(Aside::Prepared) {
             self.open.insert(key.into());
         }
     }
 
-    /// Whether transactions are open of which later entries will tell if they belong to it.
+    /// Whether later entries are needed to resolve open transactions.
     pub fn is_open(&self) -> bool {
         self.is_passed && !self.open.is_empty()
     }
 
-    /// Goes on to the next entry.
+    /// Advances to the next entry.
     pub fn pass(&mut self, at: Position, header: &RecordHeader, payload: &PayloadView<'_>) -> Share {
         let is_later = match self.until {
             Until::End => false,
@@ -95,7 +95,7 @@ impl Cut {
 }
 
 impl Share {
-    /// An image as it belongs to content.
+    /// The image as it is restored.
     pub fn image(self, image: &[u8]) -> Box<[u8]> {
         let mut image: Box<[u8]> = image.into();
         if let (Share::AsOf(at, timestamp), Ok(header)) = (self, StoredHeader::read(&image)) {
@@ -115,7 +115,7 @@ mod tests {
     use evenkeel_record::record::{RecordKind, payload_bytes, write_payload};
     use std::rc::Rc;
 
-    /// A note that says how many items wait, and when that was decided what the entry commits.
+    /// Entry metadata with the number of prepared items and the commit's decision time.
     fn standing(prepared: u8, decided: u8) -> Vec<u8> {
         [[7, 1, prepared, 0, 0, 0, 0, decided], [0; 8]].concat()[..15].to_vec()
     }
@@ -132,7 +132,7 @@ mod tests {
         Operation::Delete { key: Rc::from(key) }
     }
 
-    /// Has a cut pass an entry that was made at this slot and time.
+    /// Advances over an entry with this slot and time.
     fn pass(cut: &mut Cut, at: u64, operations: &[Operation], note: &[u8]) -> Share {
         let header = RecordHeader {
             partition: PartitionId(1),

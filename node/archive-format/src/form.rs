@@ -1,29 +1,29 @@
-//! What is in the objects of an archive.
+//! The format of archive objects.
 //!
 //! ```text
 //! offset  bytes  field                  all little-endian
 //!      0      4  `EVKA`
 //!      4      2  version                1
-//!      6      1  kind                   1 log, 2 part, 3 base
-//!      7      1  how the body is packed 0: as it is
-//!      8      4  key that encrypts it   0 for none
+//!      6      1  kind                   1 log, 2 part, 3 snapshot
+//!      7      1  compression            0 for none
+//!      8      4  encryption key         0 for none
 //!     12      4  generation
 //!     16     16  cluster
 //!     32      8  table
 //!     40      8  partition
-//!     48      8  bytes of the body
+//!     48      8  body length
 //!     56      8  0
-//!     64     16  checksum: xxh3-128 of the 64 bytes before, and the body. It stands there in every version
+//!     64     16  checksum: xxh3-128 of the first 64 bytes and the body. At this offset in every version
 //!     80         body
 //!
-//! log     first slot u64, last slot u64, checksum of the entry before the first u128, then the records of the entries as
-//!         in the log of a shard, but without what differs between its members: ballot 0, known to be chosen
-//! part    items in rising order of their keys: key bytes u16, image bytes u32, key, image
-//! base    slot u64, checksum there u128, greatest timestamp up to there u64, sum of the items' hashes u128, items u64,
-//!         bytes of items u64, writer u64, parts u32; then for each part items u64, key bytes u16, its first key
+//! log       first slot u64, last slot u64, checksum of the preceding entry u128, then the entries' WAL records, with the
+//!           fields that differ between members normalised: ballot 0, known to be chosen
+//! part      items in ascending key order: key bytes u16, image bytes u32, key, image
+//! snapshot  slot u64, its checksum u128, greatest timestamp u64, sum of the items' hashes u128, items u64,
+//!           bytes of items u64, writer u64, parts u32; then for each part items u64, key bytes u16, its first key
 //! ```
 //!
-//! So the same entries make the same object, whoever stores it.
+//! The same entries therefore produce the same object on every replica.
 
 use crate::limits::PART_BYTES;
 use crate::names::{BaseName, Folder, LogName, PartName};
@@ -45,35 +45,35 @@ const MAGIC: [u8; 4] = *b"EVKA";
 const VERSION: u16 = 1;
 /// Bytes before the records of a log.
 const LOG_HEADER_BYTES: usize = 32;
-/// Stands where the length of an image would, if the item is deleted.
+/// The image length that marks a tombstone.
 const DELETED: u32 = u32::MAX;
 
-/// What kind of object it is.
+/// The kind of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FormKind {
     /// Entries.
     Log = 1,
     /// Items.
     Part = 2,
-    /// The manifest of a base.
+    /// A snapshot manifest.
     Base = 3,
 }
 
-/// What an object says of itself.
+/// An object's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Whose it is.
+    /// The owning partition.
     pub folder: Folder,
     /// The partition's generation.
     pub generation: Generation,
-    /// What it is.
+    /// The object's kind.
     pub kind: FormKind,
 }
 
 /// Why an object cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormFault {
-    /// It is whole, and newer than this program.
+    /// It is intact, but written by a newer version.
     #[error("it was written by a later version of Evenkeel: its {what} is {found}")]
     Later {
         /// Which field.
@@ -81,7 +81,7 @@ pub enum FormFault {
         /// Its value.
         found: u64,
     },
-    /// It is damaged, or another one than its name says.
+    /// It is corrupt or does not match its name.
     #[error("{0}")]
     Spoilt(&'static str),
 }
@@ -120,12 +120,12 @@ fn checksum(head: &[u8], body: &[u8]) -> u128 {
     hasher.digest128()
 }
 
-/// The beginning of an object: room for its header.
+/// Starts an object, reserving space for its header.
 fn begin() -> Vec<u8> {
     vec![0; HEADER_BYTES]
 }
 
-/// Completes an object whose body stands behind the room for its header.
+/// Fills in the header once the body is written.
 fn seal(mut object: Vec<u8>, header: Header) -> Bytes {
     let Header { folder, generation, kind } = header;
     let (head, body) = object.split_at_mut(HEADER_BYTES);
@@ -142,7 +142,7 @@ fn seal(mut object: Vec<u8>, header: Header) -> Bytes {
     object.into()
 }
 
-/// Checks an object; yields what it says of itself, and its body.
+/// Verifies an object and returns its header and body.
 ///
 /// # Errors
 /// It is damaged, or a later version has written it.
@@ -185,7 +185,7 @@ fn open_as(kind: FormKind, folder: Folder, object: &Bytes) -> Result<Bytes, Form
     if (header.kind, header.folder) == (kind, folder) { Ok(body) } else { Err(OTHER) }
 }
 
-/// Adds the record of an entry, in the form that objects hold.
+/// Appends an entry's record in archive format.
 pub fn add_record(records: &mut Vec<u8>, record: &RecordView<'_>) {
     let RecordView { header, checksum, payload } = *record;
     let header = RecordHeader { ballot: Ballot::default(), chosen: header.slot, again: false, ..header };
@@ -196,10 +196,10 @@ pub fn add_record(records: &mut Vec<u8>, record: &RecordView<'_>) {
     });
 }
 
-/// Makes an object of entries behind a place. `records` are those that [`add_record`] has written.
+/// Encodes the entries after a position as a log object. `records` come from [`add_record`].
 ///
 /// # Panics
-/// If there are none, or they do not follow each other.
+/// If they are empty or not consecutive.
 pub fn encode_log(
     folder: Folder,
     generation: Generation,
@@ -209,12 +209,12 @@ pub fn encode_log(
     encode_log_in(Vec::new(), folder, generation, before, records)
 }
 
-/// How long the object is that holds so many bytes of records.
+/// The size of a log object with this many bytes of records.
 pub const fn log_object_bytes(record_bytes: usize) -> usize {
     HEADER_BYTES + LOG_HEADER_BYTES + record_bytes
 }
 
-/// As [`encode_log`], in a piece of memory that may have served before.
+/// Like [`encode_log`], but reuses a buffer.
 pub fn encode_log_in(
     mut object: Vec<u8>,
     folder: Folder,
@@ -240,7 +240,7 @@ pub fn encode_log_in(
         is_end: ends_log(folder.partition, &last),
     };
     object.clear();
-    // Objects that are about as long fit into the memory of each other.
+    // Round up, so that objects of similar size can reuse the buffer.
     object.reserve_exact(log_object_bytes(records.len().next_power_of_two()));
     object.resize(HEADER_BYTES, 0);
     object.extend(name.first.0.to_le_bytes());
@@ -250,7 +250,7 @@ pub fn encode_log_in(
     (name, seal(object, Header { folder, generation, kind: FormKind::Log }))
 }
 
-/// Whether an entry is the last one of a partition, which is split there.
+/// Whether this is the split entry that ends the partition's log.
 fn ends_log(partition: PartitionId, entry: &RecordView<'_>) -> bool {
     let note = PayloadView::read(entry.payload).map(|payload| payload.note()).unwrap_or_default();
     halves_of(entry.header.has_kind, note).is_some_and(|[left, _]| left.parent == Some(partition))
@@ -298,7 +298,7 @@ impl Log {
                     Some(Ok(record))
                 }
                 Err(fault) => {
-                    // Behind a record that cannot be read no other one is found.
+                    // Parsing cannot continue after an unreadable record.
                     rest = &[];
                     Some(Err(fault.into()))
                 }
@@ -316,7 +316,7 @@ pub struct Item {
     pub image: Box<[u8]>,
 }
 
-/// Adds an item, or the deletion of one, in the form that parts hold.
+/// Appends an item or a tombstone in part format.
 pub fn add_item(items: &mut Vec<u8>, key: &[u8], image: Option<&[u8]>) {
     let key_bytes = u16::try_from(key.len()).expect("keys are within the model's limit");
     let image_bytes = image.map_or(DELETED, |image| {
@@ -351,7 +351,7 @@ pub fn open_part(folder: Folder, object: &Bytes) -> Result<Bytes, FormFault> {
     open_as(FormKind::Part, folder, object)
 }
 
-/// What a base says of a part.
+/// A part's entry in a snapshot manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BasePart {
     /// Its name.
@@ -362,7 +362,7 @@ pub struct BasePart {
     pub first: Box<[u8]>,
 }
 
-/// The manifest of a base.
+/// A snapshot manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Base {
     /// The last entry that it includes.
@@ -406,17 +406,17 @@ impl Base {
     }
 }
 
-/// Puts items together into the parts of a base.
+/// Builds the parts of a snapshot.
 #[derive(Debug)]
 pub struct Parts {
     folder: Folder,
     generation: Generation,
     slot: Slot,
     writer: u64,
-    /// The part that is being filled, behind room for its header, and its number of items.
+    /// The current part, including header space, and its item count.
     part: Vec<u8>,
     part_items: u64,
-    /// Those that are complete, and the one that is being filled.
+    /// The completed parts and the current one.
     parts: Vec<BasePart>,
     last: Vec<u8>,
     hash: u128,
@@ -424,7 +424,7 @@ pub struct Parts {
 }
 
 impl Parts {
-    /// A base as of a slot. `writer` is drawn at random.
+    /// Starts a snapshot as of a slot. `writer` is random.
     pub fn new(folder: Folder, generation: Generation, slot: Slot, writer: u64) -> Parts {
         Parts {
             folder,
@@ -440,7 +440,7 @@ impl Parts {
         }
     }
 
-    /// Adds an item; yields a part if that is complete now.
+    /// Adds an item. Returns the current part if it is now full.
     ///
     /// # Panics
     /// If the key does not follow the one before.
@@ -469,11 +469,11 @@ impl Parts {
         Some((part.name, seal(object, Header { folder, generation, kind: FormKind::Part })))
     }
 
-    /// The last part, if there is one, and the manifest, which is to be stored when all parts are. `at` is the last entry
-    /// that the base includes, `time` the greatest timestamp up to there.
+    /// Returns the last part, if any, and the manifest, which must be stored after all parts. `at` is the snapshot's
+    /// last entry, `time` the greatest timestamp up to it.
     ///
     /// # Panics
-    /// If that is not the slot for which this was begun.
+    /// If `at` is not the slot the snapshot was started with.
     pub fn finish(
         mut self,
         at: Position,

@@ -1,4 +1,4 @@
-//! Gaps: times to which an archive cannot give a table back.
+//! Gaps: time ranges to which a table cannot be restored.
 
 use crate::names::{GapName, gaps};
 use evenkeel_host::{Listed, ObjectError};
@@ -9,20 +9,20 @@ use std::fmt;
 const NS_PER_MS: u64 = 1_000_000;
 const MS_PER_SECOND: u64 = 1000;
 
-/// From one moment to another, in milliseconds since the Unix epoch.
+/// A time range, in Unix milliseconds.
 pub type Span = (u64, u64);
 
-/// What is around a time that is in a gap. A table can be restored to each of these moments.
+/// The nearest restorable times around a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// The last moment before the gap, and the first one behind it.
+    /// The last time before the gap and the first after it.
     pub span: Span,
-    /// The same in whole seconds, which is what most programs ask for.
+    /// The same in whole seconds, which most clients use.
     pub seconds: Span,
 }
 
 impl Gap {
-    /// The gap that a moment is in, if it is in one. Those of several partitions may overlap.
+    /// The gap that contains a time, if any. Gaps of different partitions may overlap.
     pub fn at(gaps: &[Span], at_ms: u64) -> Option<Gap> {
         let around = |ms: u64| gaps.iter().find(|(from_ms, to_ms)| (from_ms + 1..*to_ms).contains(&ms));
         let out_of = |unit_ms: u64| {
@@ -52,8 +52,8 @@ impl fmt::Display for Gap {
     }
 }
 
-/// The times that an archive lacks of a table: each from the last one before to the first one behind. `list` asks the store
-/// for the names in a folder behind one of them.
+/// A table's gaps, each from the last restorable time before it to the first after it. `list` lists a folder after a
+/// given name.
 ///
 /// # Errors
 /// See [`ObjectError`].

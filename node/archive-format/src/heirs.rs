@@ -1,4 +1,4 @@
-//! Finds what has become of a partition, as far as the archive knows.
+//! Finds a partition's descendants in the archive.
 
 use crate::form::{FormFault, Log};
 use crate::names::{Folder, LogName};
@@ -11,8 +11,7 @@ use evenkeel_record::PayloadView;
 use evenkeel_record::note::halves_of;
 use evenkeel_record::record::RecordView;
 
-/// The rows of the partitions that have come of one by splits, in the order of their keys; its own row if it was never
-/// split.
+/// The rows of a partition's descendants in key order, or its own row if it was never split.
 ///
 /// # Errors
 /// See [`RebuildError`].
@@ -34,13 +33,13 @@ pub async fn heirs(
     Ok(heirs)
 }
 
-/// The rows of the halves, if a partition was split by this entry.
+/// The child partitions' rows, if this is a split entry.
 pub(crate) fn halves_in(entry: &RecordView<'_>) -> Option<[PartitionRow; 2]> {
     halves_of(entry.header.has_kind, PayloadView::read(entry.payload).ok()?.note())
 }
 
 impl<O: Objects> Archive<'_, O> {
-    /// The halves of a partition, if it was split.
+    /// A partition's children, if it was split.
     async fn halves(&self, folder: Folder) -> Result<Option<[PartitionRow; 2]>, RebuildError> {
         let base = self.bases(folder).await?.iter().map(|base| base.slot.0).max().unwrap_or_default();
         let logs = self.list(&folder.logs(), &LogName::behind(folder, Slot(base.saturating_sub(1)))).await?;

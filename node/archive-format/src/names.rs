@@ -1,29 +1,29 @@
-//! Names of objects. Whoever lists them knows what an archive holds, without reading any of it.
+//! Object names. A listing alone shows what an archive holds.
 //!
 //! ```text
 //! CLUSTER/t/TABLE/p/PARTITION/log/LAST-FIRST-TIME-BEFORE-AFTER[-e]     entries; `-e`: the log ends with a split
-//! CLUSTER/t/TABLE/p/PARTITION/base/SLOT-TIME-CHECKSUM-WRITER-KIND      all items as of a slot; written last
-//! CLUSTER/t/TABLE/p/PARTITION/part/SLOT-WRITER-NUMBER                  some of these items
+//! CLUSTER/t/TABLE/p/PARTITION/base/SLOT-TIME-CHECKSUM-WRITER-KIND      snapshot manifest; written last
+//! CLUSTER/t/TABLE/p/PARTITION/part/SLOT-WRITER-NUMBER                  some of the snapshot's items
 //! CLUSTER/t/TABLE/p/PARTITION/parent/PARTITION                         empty: the partition it was split from
-//! CLUSTER/t/TABLE/p/PARTITION/kept/…                                   bases and parts that a repair has replaced
-//! CLUSTER/t/TABLE/gap/FROM-TO-PARTITION                                empty: seconds that cannot be restored
-//! CLUSTER/backup/JOB, CLUSTER/job/export/JOB, CLUSTER/job/import/JOB   what routers know of backups and jobs
+//! CLUSTER/t/TABLE/p/PARTITION/kept/…                                   snapshots and parts that a repair has replaced
+//! CLUSTER/t/TABLE/gap/FROM-TO-PARTITION                                empty: a time range that cannot be restored
+//! CLUSTER/backup/JOB, CLUSTER/job/export/JOB, CLUSTER/job/import/JOB   the routers' records of backups and jobs
 //! CLUSTER/marker                                                       empty: this is the cluster's store
-//! CLUSTER/retention                                                    where an unfinished pass of retention resumes
-//! CLUSTER/on                                                           empty: archives are kept
+//! CLUSTER/retention                                                    where an unfinished retention pass resumes
+//! CLUSTER/on                                                           empty: archiving is enabled
 //! ```
 //!
-//! Numbers are hexadecimal, with leading zeros: 32 digits for clusters and checksums, 8 for the numbers of parts, 16 for
-//! all others. So names sort as their numbers do. Names of logs begin with the last slot: all that may hold entries
-//! behind a slot stand together.
+//! Numbers are zero-padded hexadecimal, so names sort numerically: 32 digits for clusters and checksums, 8 for part
+//! numbers, 16 otherwise. Log names start with the last slot, so all logs that may hold entries after a slot are
+//! adjacent.
 //!
-//! An object is what its name says, whoever has stored it. So it does not matter who is first, or if two are.
+//! The name determines the content, so duplicate and concurrent uploads are harmless.
 
 use evenkeel_model::{ClusterId, JobId, PartitionId, Slot, Source, TableId, Timestamp};
 use std::fmt;
 use std::str::Split;
 
-/// Whose objects they are.
+/// The prefix of one partition's objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Folder {
     /// The cluster.
@@ -51,7 +51,7 @@ pub struct LogName {
     pub is_end: bool,
 }
 
-/// The manifest of a base: all items of a partition as of one slot.
+/// The name of a snapshot manifest. A snapshot has all items of a partition as of one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BaseName {
     /// The slot.
@@ -60,40 +60,40 @@ pub struct BaseName {
     pub time: Timestamp,
     /// The checksum of the entry there.
     pub checksum: u128,
-    /// Drawn at random by who has written it. It stands in the names of its parts too, so parts of two writers never mix.
+    /// A random writer id. Part names include it, so parts from two writers never mix.
     pub writer: u64,
-    /// Whether all copies agreed with it. Else it goes back to one copy, and is no judge of others.
+    /// Whether all replicas agreed with it. Otherwise it derives from one replica and is no reference for the others.
     pub is_sure: bool,
 }
 
-/// Some items of a base.
+/// The name of a snapshot part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartName {
-    /// The slot of the base.
+    /// The snapshot's slot.
     pub slot: Slot,
-    /// Who has written it.
+    /// The writer id.
     pub writer: u64,
-    /// The place among the parts, from 0.
+    /// The part's index, from 0.
     pub number: u32,
 }
 
-/// Seconds to which a partition cannot be restored.
+/// A time range to which a partition cannot be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GapName {
-    /// The last time before them to which it can.
+    /// The last restorable time before the gap.
     pub from: Timestamp,
-    /// The first one behind them.
+    /// The first restorable time after it.
     pub to: Timestamp,
     /// The partition.
     pub partition: PartitionId,
 }
 
-/// What a router does with a whole table.
+/// The kind of a table-wide job run by a router.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum JobKind {
-    /// It writes the items to files.
+    /// Writes the items to files.
     Export,
-    /// It makes a table of files.
+    /// Creates a table from files.
     Import,
 }
 
@@ -104,7 +104,7 @@ impl From<&Source> for Folder {
 }
 
 impl fmt::Display for Folder {
-    /// What the names of all objects of the partition begin with.
+    /// The common prefix of the partition's objects.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}p/{:016x}/", table_folder(self.cluster, self.table), self.partition.0)
     }
@@ -125,12 +125,12 @@ impl Folder {
         format!("{self}log/")
     }
 
-    /// The folder of the manifests of its bases.
+    /// The folder of its snapshot manifests.
     pub fn bases(self) -> String {
         format!("{self}base/")
     }
 
-    /// The folder of the parts of its bases.
+    /// The folder of its snapshot parts.
     pub fn parts(self) -> String {
         format!("{self}part/")
     }
@@ -145,7 +145,7 @@ impl Folder {
         format!("{}{:016x}", self.parents(), partition.0)
     }
 
-    /// The folder of what a repair has replaced. Bases and parts have the same names there, behind this.
+    /// The folder of content replaced by repairs. Snapshots and parts keep their names under this prefix.
     pub fn kept(self) -> String {
         format!("{self}kept/")
     }
@@ -162,7 +162,7 @@ pub fn tables(cluster: ClusterId) -> String {
     format!("{cluster}/t/")
 }
 
-/// What the names of all objects of a table begin with.
+/// The common prefix of a table's objects.
 pub fn table_folder(cluster: ClusterId, table: TableId) -> String {
     format!("{}{:016x}/", tables(cluster), table.0)
 }
@@ -207,13 +207,13 @@ pub fn retention_cursor(cluster: ClusterId) -> String {
     format!("{cluster}/retention")
 }
 
-/// The object that says that archives are kept, where that is asked for.
+/// The marker object that enables on-demand archiving.
 pub fn switch(cluster: ClusterId) -> String {
     format!("{cluster}/on")
 }
 
 impl LogName {
-    /// The whole name.
+    /// The full name.
     pub fn in_folder(&self, folder: Folder) -> String {
         let LogName { last, first, time, before, after, is_end } = self;
         let end = if *is_end { "-e" } else { "" };
@@ -221,7 +221,7 @@ impl LogName {
         format!("{}{place}-{before:032x}-{after:032x}{end}", folder.logs())
     }
 
-    /// What the last part of a name says.
+    /// Parses the last component of a name.
     pub fn parse(name: &str) -> Option<LogName> {
         let mut fields = Fields::of(name);
         let (last, first) = (Slot(fields.short()?), Slot(fields.short()?));
@@ -236,21 +236,21 @@ impl LogName {
         fields.end().filter(|()| is_range).map(|()| LogName { last, first, time, before, after, is_end })
     }
 
-    /// Behind which name to list for the logs whose last slot is above this one.
+    /// The name to list after, to find the logs whose last slot is above `slot`.
     pub fn behind(folder: Folder, slot: Slot) -> String {
         format!("{}{:016x}", folder.logs(), slot.next().0)
     }
 }
 
 impl BaseName {
-    /// The whole name.
+    /// The full name.
     pub fn in_folder(&self, folder: Folder) -> String {
         let BaseName { slot, time, checksum, writer, is_sure } = self;
         let kind = if *is_sure { "sure" } else { "live" };
         format!("{}{:016x}-{:016x}-{checksum:032x}-{writer:016x}-{kind}", folder.bases(), slot.0, time.0)
     }
 
-    /// What the last part of a name says.
+    /// Parses the last component of a name.
     pub fn parse(name: &str) -> Option<BaseName> {
         let mut fields = Fields::of(name);
         let (slot, time) = (Slot(fields.short()?), Timestamp(fields.short()?));
@@ -265,12 +265,12 @@ impl BaseName {
 }
 
 impl PartName {
-    /// The whole name.
+    /// The full name.
     pub fn in_folder(&self, folder: Folder) -> String {
         format!("{}{:016x}-{:016x}-{:08x}", folder.parts(), self.slot.0, self.writer, self.number)
     }
 
-    /// What the last part of a name says.
+    /// Parses the last component of a name.
     pub fn parse(name: &str) -> Option<PartName> {
         let mut fields = Fields::of(name);
         let (slot, writer) = (Slot(fields.short()?), fields.short()?);
@@ -280,13 +280,13 @@ impl PartName {
 }
 
 impl GapName {
-    /// The whole name. Gaps of all partitions of a table stand together.
+    /// The full name. All partitions of a table share one gap folder.
     pub fn in_folder(&self, folder: Folder) -> String {
         let gaps = gaps(folder.cluster, folder.table);
         format!("{gaps}{:016x}-{:016x}-{:016x}", self.from.0, self.to.0, self.partition.0)
     }
 
-    /// What the last part of a name says.
+    /// Parses the last component of a name.
     pub fn parse(name: &str) -> Option<GapName> {
         let mut fields = Fields::of(name);
         let (from, to) = (Timestamp(fields.short()?), Timestamp(fields.short()?));
@@ -312,7 +312,7 @@ impl<'a> Fields<'a> {
         digits(self.0.next()?, 32)
     }
 
-    /// Something if there is nothing more.
+    /// `Some` if no field remains.
     fn end(mut self) -> Option<()> {
         self.0.next().is_none().then_some(())
     }
@@ -322,7 +322,7 @@ fn short(text: &str) -> Option<u64> {
     u64::try_from(digits(text, 16)?).ok()
 }
 
-/// A number of exactly so many digits: each has one name only.
+/// Parses exactly `count` digits, so that names are canonical.
 fn digits(text: &str, count: usize) -> Option<u128> {
     let is_number = text.len() == count && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     is_number.then(|| u128::from_str_radix(text, 16).ok()).flatten()

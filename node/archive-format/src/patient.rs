@@ -1,7 +1,6 @@
-//! An object store whose calls are tried again for a while, and of which only so much is asked at a time.
+//! An object store wrapper with retries and concurrency limits.
 //!
-//! Stores fail for seconds all the time. Whatever is built of many calls would never come to an end if each of them had
-//! to succeed at once.
+//! Stores often fail for a few seconds. Without retries, an operation of many requests would never finish.
 
 use crate::limits::{
     BODY_BYTES_MAX, GETS_MAX, PART_BYTES, PUTS_MAX, REBUILD_BYTES_MAX, REBUILDS_MAX, TRIED_FOR,
@@ -13,32 +12,32 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Pause before a call is tried again for the first time. It doubles each time.
+/// Initial backoff. It doubles with each retry.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// Longest such pause.
+/// Maximum backoff.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Attempts of a request however long they take: a single timeout uses up [`TRIED_FOR`].
 const ATTEMPTS_MIN: u32 = 3;
-/// How often the log of the process repeats what a failing store says, in milliseconds.
+/// Interval at which a failing store's error is logged again, in milliseconds.
 const TOLD_EVERY_MS: u64 = 60_000;
 
-/// How much is under way at the same time.
+/// Concurrency limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CourierLimits {
-    /// Objects that are being stored.
+    /// Uploads in flight.
     pub puts_max: usize,
-    /// Objects that are being read.
+    /// Downloads in flight.
     pub gets_max: usize,
-    /// Bytes of all of them.
+    /// Total bytes in flight.
     pub body_bytes_max: usize,
-    /// Contents that are being rebuilt.
+    /// Concurrent rebuilds.
     pub rebuilds_max: usize,
-    /// Memory of each.
+    /// Memory per rebuild.
     pub rebuild_bytes_max: usize,
 }
 
 impl Default for CourierLimits {
-    /// Those of a node.
+    /// A node's limits.
     fn default() -> CourierLimits {
         CourierLimits {
             puts_max: PUTS_MAX,
@@ -50,17 +49,17 @@ impl Default for CourierLimits {
     }
 }
 
-/// An object store, asked with patience. A clone shares the limits.
+/// A retrying object store. Clones share the limits.
 #[derive(Clone)]
 pub struct Patient<O, R> {
     store: O,
     runtime: R,
     gate: Rc<Gate>,
-    /// Behind each call for names.
+    /// Delay after each list request.
     list_pause: Duration,
 }
 
-/// What may be under way at the same time.
+/// Semaphores that limit requests in flight.
 struct Gate {
     puts: Semaphore,
     gets: Semaphore,
@@ -70,7 +69,7 @@ struct Gate {
     health: Arc<Health>,
 }
 
-/// Whether an object store does its work, for whoever asks on another thread.
+/// Object store health, readable from other threads.
 #[derive(Debug, Default)]
 pub struct Health(Mutex<Trouble>);
 
@@ -82,8 +81,7 @@ struct Trouble {
 }
 
 impl Health {
-    /// Since when no call has succeeded, in milliseconds since the Unix epoch, and what the store says; nothing if the
-    /// last one has.
+    /// Since when all requests have failed, in Unix milliseconds, and the error. `None` if the last request succeeded.
     pub fn failing(&self) -> Option<(u64, String)> {
         let trouble = self.0.lock().expect("no holder of this lock can panic");
         trouble.since_ms.map(|since_ms| (since_ms, trouble.words.clone()))
@@ -105,12 +103,12 @@ impl Health {
 }
 
 impl<O: Objects, R: Runtime> Patient<O, R> {
-    /// A store, and where its calls wait. Of the limits, those of rebuilds are not its own.
+    /// Wraps a store. The rebuild limits are not enforced here.
     pub fn new(store: O, runtime: R, limits: CourierLimits) -> Patient<O, R> {
         Patient::watched(store, runtime, limits, Arc::default())
     }
 
-    /// The same for somebody who wants to know how the store is doing.
+    /// The same, and reports the store's health to `health`.
     pub fn watched(store: O, runtime: R, limits: CourierLimits, health: Arc<Health>) -> Patient<O, R> {
         let CourierLimits { puts_max, gets_max, body_bytes_max, .. } = limits;
         let [puts, gets, bodies] = [puts_max, gets_max, body_bytes_max].map(Semaphore::new);
@@ -118,12 +116,12 @@ impl<O: Objects, R: Runtime> Patient<O, R> {
         Patient { store, runtime, gate, list_pause: Duration::ZERO }
     }
 
-    /// Another handle, which asks for names only so often in a second.
+    /// A handle whose list requests are rate-limited.
     pub fn listing_slowly(&self, lists_per_second: u64) -> Patient<O, R> {
         Patient { list_pause: Duration::from_secs(1) / lists_per_second as u32, ..self.clone() }
     }
 
-    /// Tries a call until it succeeds, the store refuses, or [`TRIED_FOR`] is over.
+    /// Retries until the request succeeds, the store rejects it, or [`TRIED_FOR`] elapses.
     async fn tried<T>(&self, call: impl AsyncFn() -> Result<T, ObjectError>) -> Result<T, ObjectError> {
         let begun_ns = self.runtime.now_ns();
         let (mut pause, mut attempts) = (FIRST_PAUSE, 0);
@@ -136,7 +134,7 @@ impl<O: Objects, R: Runtime> Patient<O, R> {
             if !matches!(result, Err(ObjectError::Away(_))) || is_exhausted {
                 return result;
             }
-            // Many calls fail at the same moment, and shall not all come back at the same moment.
+            // Jitter, so that requests that failed together do not retry together.
             let more_ns = self.runtime.random() % (pause.as_nanos() as u64 / 2);
             self.runtime.sleep(pause / 2 + Duration::from_nanos(more_ns)).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -166,7 +164,7 @@ impl<O: Objects, R: Runtime> Objects for Patient<O, R> {
 
     async fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
         self.tried(async || {
-            // How long it is shows when it is there. Few objects are longer than this.
+            // The size is not known in advance. Few objects are larger than this.
             let (_turn, _room) = (turn(&self.gate.gets).await, self.gate.room(PART_BYTES).await);
             self.store.get(name).await
         })

@@ -1,8 +1,8 @@
-//! Finds the objects that lead to what is wanted, from their names alone.
+//! Plans which objects a restore reads, from their names alone.
 //!
 //! ```text
-//! newest base by then ──► logs, each of which goes on where the one before ends ──► what is wanted
-//!       └ none: the end of the partition that was split into this one, or the beginning
+//! newest snapshot before the target ──► contiguous logs ──► the target
+//!       └ none: the end of the parent partition, or the start of the log
 //! ```
 
 mod chain;
@@ -20,24 +20,24 @@ use std::pin::Pin;
 
 pub use chain::Joint;
 
-/// Bases and logs that lead to what is wanted.
+/// The snapshot and logs that lead to a restore target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// What it begins with; nothing if that is the beginning of the first partition.
+    /// The initial snapshot; `None` to start at the beginning of the root partition.
     pub base: Option<(Folder, BaseName)>,
-    /// The logs behind that, in order. Partitions that were split come before their halves.
+    /// The logs after it, in order. Parents precede their children.
     pub legs: Vec<(Folder, LogName)>,
-    /// How long these logs are.
+    /// Total size of these logs.
     pub leg_bytes: u64,
-    /// The last entry that is there.
+    /// The last entry covered.
     pub end: Position,
     /// The greatest timestamp up to there.
     pub time: Timestamp,
-    /// Whether it rests on a base that all copies agreed with, or on the whole log.
+    /// Whether it is based on a snapshot that all replicas agreed with, or on the complete log.
     pub is_sure: bool,
 }
 
-/// Finds a way to what is wanted.
+/// Finds a plan for the target.
 ///
 /// # Errors
 /// What is missing, or why names cannot be listed.
@@ -59,11 +59,11 @@ pub fn cover(names: &[LogName], first: Slot, last: Slot) -> bool {
     next > last
 }
 
-/// An archive, for those that read it.
+/// A reader's handle to an archive.
 pub struct Archive<'a, O> {
     /// The store that holds it.
     pub store: &'a O,
-    /// The mistakes that are made with it.
+    /// The enabled mutants.
     pub errs: &'a dyn Fn(Mistake) -> bool,
 }
 
@@ -77,13 +77,13 @@ impl<'a, O: Objects> Archive<'a, O> {
         Archive { store, errs: &never }
     }
 
-    /// As [`plan()`], for who knows some overlaps that are none.
+    /// Like [`plan()`], but avoids the overlaps in `apart`, which are known to diverge.
     pub async fn plan(&self, wanted: &Wanted, apart: &BTreeSet<Joint>) -> Result<Plan, RebuildError> {
         let search = Search { archive: self, wanted, apart };
         Ok(search.lead(wanted.folder, false).await?.0)
     }
 
-    /// The logs of a partition that have the next entry behind a place.
+    /// The partition's logs that hold the entry after a position.
     pub async fn next_logs(
         &self,
         (folder, at): (Folder, Position),
@@ -96,7 +96,7 @@ impl<'a, O: Objects> Archive<'a, O> {
         Ok(way.legs)
     }
 
-    /// All objects in a folder behind a name.
+    /// Lists all objects in a folder after a name.
     pub async fn list(&self, folder: &str, after: &str) -> Result<Vec<Stored>, ObjectError> {
         let (mut objects, mut after) = (Vec::new(), after.to_owned());
         loop {
@@ -112,7 +112,7 @@ impl<'a, O: Objects> Archive<'a, O> {
         }
     }
 
-    /// The bases of a partition.
+    /// A partition's snapshots.
     pub async fn bases(&self, folder: Folder) -> Result<Vec<BaseName>, ObjectError> {
         let objects = self.list(&folder.bases(), "").await?;
         Ok(objects.iter().filter_map(|object| BaseName::parse(&object.name)).collect())
@@ -120,7 +120,7 @@ impl<'a, O: Objects> Archive<'a, O> {
 }
 
 impl Plan {
-    /// A way that begins at a place without content.
+    /// A plan that starts empty at a position.
     fn begin(at: Position) -> Plan {
         Plan { base: None, legs: Vec::new(), leg_bytes: 0, end: at, time: Timestamp(0), is_sure: true }
     }
@@ -131,10 +131,10 @@ impl Plan {
     }
 }
 
-/// A way; whether it gets to what is wanted. Otherwise the partition was split before that, and the way leads to its end.
+/// A plan and whether it reaches the target. If not, the partition was split earlier and the plan ends at the split.
 type Led = (Plan, bool);
 
-/// One search for a way.
+/// The state of one plan search.
 struct Search<'a, O> {
     archive: &'a Archive<'a, O>,
     wanted: &'a Wanted,
@@ -142,7 +142,7 @@ struct Search<'a, O> {
 }
 
 impl<O: Objects> Search<'_, O> {
-    /// Finds the way inside a partition. If that is a `whole` from which the wanted one has come, its end will do.
+    /// Plans within one partition. For an ancestor of the target (`whole`), reaching its end suffices.
     fn lead(
         &self,
         folder: Folder,
@@ -153,7 +153,7 @@ impl<O: Objects> Search<'_, O> {
             let mut hole = None;
             for base in self.usable(folder, &bases) {
                 match self.follow(folder, Plan::from_base(folder, base), &bases, whole).await {
-                    // Logs behind an earlier base may have what is missing.
+                    // Logs after an earlier snapshot may hold the missing entries.
                     Err(RebuildError::Lacking(lacking @ Lacking::Entries { .. })) => {
                         hole = hole.or(Some(lacking));
                     }
@@ -167,7 +167,7 @@ impl<O: Objects> Search<'_, O> {
         })
     }
 
-    /// The bases that can be part of the way, the best one first.
+    /// The usable snapshots, best first.
     fn usable(&self, folder: Folder, bases: &[BaseName]) -> Vec<BaseName> {
         let is_early = |base: &BaseName| match self.wanted.until {
             Until::End => true,
@@ -201,16 +201,16 @@ impl<O: Objects> Search<'_, O> {
         self.follow(folder, begin, bases, whole).await
     }
 
-    /// The partition that was split into this one and another.
+    /// The parent partition.
     async fn parent(&self, folder: Folder) -> Result<Option<Folder>, ObjectError> {
         let listed = self.archive.store.list(&folder.parents(), "").await?;
         let parents = listed.objects.iter().filter_map(|object| parent_in(&object.name));
-        // Ids rise, so no damage sends the search round in a circle.
+        // Ids increase, so corruption cannot make the search loop.
         let parent = parents.filter(|parent| *parent < folder.partition).max();
         Ok(parent.map(|partition| Folder { partition, ..folder }))
     }
 
-    /// A way that begins empty, before the first log that is there.
+    /// A plan that starts empty, before the first existing log.
     async fn first_log(&self, folder: Folder) -> Result<Plan, ObjectError> {
         let listed = self.archive.store.list(&folder.logs(), "").await?;
         let logs = listed.objects.iter().filter_map(|object| LogName::parse(&object.name));
@@ -218,7 +218,7 @@ impl<O: Objects> Search<'_, O> {
         Ok(Plan::begin(logs.min_by_key(|log| log.first).map(before).unwrap_or_default()))
     }
 
-    /// Goes on from the end of a way along the logs of a partition.
+    /// Extends a plan along a partition's logs.
     async fn follow(
         &self,
         folder: Folder,
@@ -228,7 +228,7 @@ impl<O: Objects> Search<'_, O> {
     ) -> Result<Led, RebuildError> {
         let until = self.wanted.until;
         let mut names = Names::default();
-        // A log that has nothing behind the way may say that the partition was split there.
+        // A log that ends where the plan does may still show a split there.
         let mut after = LogName::behind(folder, Slot(way.end.slot.0.saturating_sub(1)));
         loop {
             let page = self.archive.store.list(&folder.logs(), &after).await?;

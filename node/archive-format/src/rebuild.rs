@@ -1,9 +1,9 @@
-//! Builds content from an archive alone.
+//! Rebuilds a partition's content from the archive alone.
 //!
 //! ```text
-//! plan ──► logs, in order ──► newest image of each key ──► merged with the base ──► pages of items
-//!   ▲                   └ an object that is lost or damaged, or has other entries
-//!   └─────────────────────┘ without that one
+//! plan ──► logs, in order ──► newest image of each key ──► merged with the snapshot ──► pages of items
+//!   ▲                   └ an object that is missing, corrupt or divergent
+//!   └─────────────────────┘ excluded
 //! ```
 
 mod reading;
@@ -24,15 +24,15 @@ use reading::Reading;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-/// Logs that are fetched at the same time.
+/// Logs fetched concurrently.
 const LOGS_AT_ONCE: usize = 4;
 
-/// Builds what is wanted and gives it out in the order of keys, a page at a time, until `take` has enough. `scratch`, which
-/// nobody else uses meanwhile, holds what does not fit into `memory_bytes`; four objects are in memory besides. Objects that
-/// are lost or spoilt are done without if others can stand in, and if that shows before anything was given out.
+/// Rebuilds the target and passes it to `take` in key order, page by page, until `take` breaks. Data beyond
+/// `memory_bytes` spills to `scratch`, which must not be shared; four objects are in memory in addition. Missing or
+/// corrupt objects are bypassed if others cover them and no page has been emitted yet.
 ///
 /// # Errors
-/// See [`RebuildError`]. What was given out is void then.
+/// See [`RebuildError`]. Pages already emitted are then invalid.
 pub async fn rebuild(
     store: &impl Objects,
     scratch: &impl Objects,
@@ -48,7 +48,7 @@ pub async fn rebuild(
 enum Fault {
     /// An object is lost or damaged: its name, and why.
     Spoilt(String, String),
-    /// A log has another entry where it should go on.
+    /// A log diverges at the point where it should continue.
     Apart(Joint),
     Other(RebuildError),
 }
@@ -83,10 +83,10 @@ pub fn cause(error: RebuildError, corrupt: Option<RebuildError>) -> RebuildError
     corrupt.filter(|_| matches!(error, RebuildError::Lacking(_))).unwrap_or(error)
 }
 
-/// Where the items go.
+/// The output of a rebuild.
 struct Pages<T> {
     take: T,
-    /// Whether anything was given out.
+    /// Whether a page has been emitted.
     is_begun: bool,
 }
 
@@ -135,7 +135,7 @@ impl<O: Objects> Archive<'_, O> {
         }
     }
 
-    /// Reads all logs of a plan, and those behind it that tell what became of open transactions. Yields the base.
+    /// Reads the plan's logs, and later ones that resolve open transactions. Returns the snapshot.
     async fn read<S: Objects>(
         &self,
         wanted: &Wanted,
@@ -163,7 +163,7 @@ impl<O: Objects> Archive<'_, O> {
         Ok(base)
     }
 
-    /// Finds the rows of open transactions in a base. They stand before all its items but one.
+    /// Finds the rows of open transactions in a snapshot. At most one item sorts before them.
     async fn read_margin<S: Objects>(
         &self,
         mut parts: BaseParts,
@@ -208,7 +208,7 @@ impl<O: Objects> Archive<'_, O> {
         }
     }
 
-    /// Gives out what was read, over the base.
+    /// Emits the log's changes merged over the snapshot.
     async fn give_out<S: Objects, T: AsyncFnMut(Vec<Item>) -> ControlFlow<()>>(
         &self,
         plan: &Plan,
@@ -247,7 +247,7 @@ impl<O: Objects> Archive<'_, O> {
             page.push(Item { key: key[..].into(), image: image[..].into() });
         }
         if !page.is_empty() {
-            // There is nothing more in any case.
+            // This is the last page either way.
             let _ = pages.give(page).await;
         }
         Ok(rebuilt)

@@ -1,11 +1,11 @@
-//! Newest images of keys that do not fit into memory, as sorted runs in a store beside the archive.
+//! The newest image of each key, spilled as sorted runs to a scratch store when memory is full.
 //!
 //! ```text
 //! changes ──► memory ── full ──► run 1, run 2, …  ── 32 of them ──► one run
-//!                └───────────────┴────────────────► merged with a base in the order of keys
+//!                └───────────────┴────────────────► merged with a snapshot in key order
 //! ```
 //!
-//! A run has pieces, which are objects: a checksum of 16 bytes, then items as parts have them, deletions included.
+//! A run is stored in chunks, one object each: a 16-byte checksum, then items and tombstones in part format.
 
 mod merge;
 
@@ -17,15 +17,15 @@ use xxhash_rust::xxh3::xxh3_128;
 
 pub(crate) use merge::{BaseParts, Merge, MergeFault};
 
-/// Runs that are merged into one before there are more. Each takes a piece of memory while it is read.
+/// At this many, runs are merged into one. Reading a run holds one chunk in memory.
 const RUNS_MAX: usize = 32;
-/// A piece has this part of the memory, so that all runs together take half of it.
+/// A chunk is 1/N of the memory budget, so all runs together use half of it.
 const PIECES_IN_MEMORY: usize = 2 * RUNS_MAX;
-/// What an item takes in memory besides its key and image, about.
+/// Approximate memory overhead per item.
 const ITEM_ROOM_BYTES: usize = 96;
 const CHECKSUM_BYTES: usize = 16;
 
-/// Images by their keys; nothing for items that are deleted.
+/// Images by key; `None` is a tombstone.
 type Images = BTreeMap<Box<[u8]>, Option<Box<[u8]>>>;
 
 /// The newest images of keys.
@@ -34,7 +34,7 @@ pub(crate) struct Newest<'a, S> {
     memory: Images,
     memory_bytes: usize,
     memory_bytes_max: usize,
-    /// The number of each run and how many pieces it has, the oldest first.
+    /// Each run's number and chunk count, oldest first.
     runs: Vec<(u32, u32)>,
     runs_begun: u32,
 }
@@ -51,7 +51,7 @@ impl<'a, S: Objects> Newest<'a, S> {
         }
     }
 
-    /// Takes in an image, or the deletion of an item.
+    /// Inserts an image or a tombstone.
     pub fn put(&mut self, key: &[u8], image: Option<Box<[u8]>>) {
         let bytes = |image: &Option<Box<[u8]>>| {
             ITEM_ROOM_BYTES + key.len() + image.as_ref().map_or(0, |image| image.len())
@@ -62,10 +62,10 @@ impl<'a, S: Objects> Newest<'a, S> {
         }
     }
 
-    /// Makes room if there is none left.
+    /// Spills if memory is full.
     ///
     /// # Errors
-    /// Those of the store beside the archive.
+    /// If the scratch store fails.
     pub async fn make_room(&mut self) -> Result<(), MergeFault> {
         if self.memory.is_empty() || self.memory_bytes < self.memory_bytes_max {
             return Ok(());
@@ -76,10 +76,10 @@ impl<'a, S: Objects> Newest<'a, S> {
         Ok(self.write_down().await?)
     }
 
-    /// Everything in the order of keys, over a base, whose parts are in `store`.
+    /// Merges everything in key order over a snapshot whose parts are in `store`.
     ///
     /// # Errors
-    /// Those of both stores.
+    /// If either store fails.
     pub async fn merged<'b, O: Objects>(
         &mut self,
         store: &'b O,
@@ -95,13 +95,13 @@ impl<'a, S: Objects> Newest<'a, S> {
         Merge::begin(store, self.scratch, base, runs, memory).await
     }
 
-    /// Deletes all runs. What cannot be deleted goes when the store beside the archive is emptied.
+    /// Deletes all runs. Leftovers are removed when the scratch store is cleared.
     pub async fn clear(&mut self) {
         let pieces = self.pieces();
         self.delete(&pieces).await;
     }
 
-    /// Makes a run of what is in memory.
+    /// Spills memory to a new run.
     async fn write_down(&mut self) -> Result<(), ObjectError> {
         self.begin_run();
         let piece_bytes = self.piece_bytes();
@@ -113,7 +113,7 @@ impl<'a, S: Objects> Newest<'a, S> {
         Ok(())
     }
 
-    /// Makes one run of all.
+    /// Merges all runs into one.
     async fn unite(&mut self) -> Result<(), MergeFault> {
         let (scratch, former) = (self.scratch, self.pieces());
         self.begin_run();
@@ -132,7 +132,7 @@ impl<'a, S: Objects> Newest<'a, S> {
         Ok(())
     }
 
-    /// Deletes the oldest runs, which have these pieces.
+    /// Deletes the oldest runs, given their chunk names.
     async fn delete(&mut self, runs: &[Vec<String>]) {
         for piece in runs.iter().flatten() {
             let _ = self.scratch.delete(piece).await;
@@ -149,18 +149,18 @@ impl<'a, S: Objects> Newest<'a, S> {
         self.runs_begun += 1;
     }
 
-    /// Adds a piece to the last run. There is room for its checksum in front.
+    /// Appends a chunk to the last run. It must start with space for its checksum.
     async fn write_piece(&mut self, mut piece: Vec<u8>) -> Result<(), ObjectError> {
         let checksum = xxh3_128(&piece[CHECKSUM_BYTES..]);
         piece[..CHECKSUM_BYTES].copy_from_slice(&checksum.to_le_bytes());
         let (run, pieces) = self.runs.last_mut().expect("a run was begun");
         let name = piece_name(*run, *pieces);
-        // Counted before it is there, so that it is deleted in any case.
+        // Counted before the write, so that it is always deleted.
         *pieces += 1;
         self.scratch.put(&name, piece.into()).await
     }
 
-    /// The names of the pieces of each run.
+    /// The chunk names of each run.
     fn pieces(&self) -> Vec<Vec<String>> {
         let names = |&(run, pieces): &(u32, u32)| (0..pieces).map(|piece| piece_name(run, piece)).collect();
         self.runs.iter().map(names).collect()
@@ -171,13 +171,13 @@ fn piece_name(run: u32, piece: u32) -> String {
     format!("{run:08x}-{piece:08x}")
 }
 
-/// The items of a piece, unless it is damaged.
+/// A chunk's items; `None` if it is corrupt.
 fn open_piece(piece: &Bytes) -> Option<Bytes> {
     let (checksum, items) = piece.split_at_checked(CHECKSUM_BYTES)?;
     (checksum == xxh3_128(items).to_le_bytes()).then(|| piece.slice(CHECKSUM_BYTES..))
 }
 
-/// Takes the first images, about so many bytes of them, and writes them behind some room.
+/// Removes about `bytes` of the first images and encodes them after `room` reserved bytes.
 fn first_items(images: &mut Images, bytes: usize, room: usize) -> Vec<u8> {
     let mut items = vec![0; room];
     while items.len() <= room + bytes

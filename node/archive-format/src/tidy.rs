@@ -1,12 +1,12 @@
-//! Deletes objects that nobody needs any more.
+//! Garbage collection of archive objects.
 //!
-//! | what | stays |
+//! | objects | retained |
 //! |---|---|
-//! | logs and bases | as long as a time that can be restored needs them (`needs.rs`) |
-//! | a partition that was split | until its halves can do without it (`family.rs`) |
-//! | a table that is gone | until no window and no backup has it |
+//! | logs and snapshots | while a restorable time needs them (`needs.rs`) |
+//! | a split partition | until its children no longer need it (`family.rs`) |
+//! | a deleted table | while a recovery window or backup covers it |
 //! | parts without a manifest | for two days |
-//! | what a repair has replaced | for a week |
+//! | content replaced by a repair | for a week |
 //! | backups | until they expire |
 //!
 //! A pass lists the archive once, in name order. After an error it resumes at the partition where it stopped. It also
@@ -31,10 +31,10 @@ use std::ops::ControlFlow;
 
 /// The cursor is saved whenever this many objects have been listed.
 const CURSOR_EVERY_OBJECTS: usize = 10_000;
-/// What was promised until lately stays so much longer: somebody may be reading it.
+/// Grace period after expiry: a restore may still be reading the objects.
 const LATE_MS: u64 = 24 * 3600 * 1000;
 
-/// From when on a table can be restored to any second.
+/// The start of a table's point-in-time recovery window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     /// The table.
@@ -43,7 +43,7 @@ pub struct Window {
     pub from_ms: u64,
 }
 
-/// What was deleted.
+/// Totals of deleted objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tidied {
     /// Objects.
@@ -52,8 +52,8 @@ pub struct Tidied {
     pub bytes: u64,
 }
 
-/// Deletes what neither a window nor a backup needs. Tables without a window have one from `others_from_ms` on. It goes
-/// through all names; the caller sees to it that the store is not asked too often.
+/// Deletes objects that no recovery window or backup needs. Tables without a window get one from `others_from_ms`.
+/// Lists the entire archive; the caller must rate-limit the store.
 ///
 /// # Errors
 /// See [`RebuildError`]. What was deleted by then was not needed.
@@ -96,14 +96,14 @@ struct Times {
     moments: BTreeSet<Timestamp>,
 }
 
-/// What a cluster had when its catalogue was last archived.
+/// The cluster's tables as of the last archived catalogue.
 struct Known {
     tables: BTreeSet<TableId>,
-    /// The greatest id that was given by then.
+    /// The highest id allocated by then.
     last_id: u64,
 }
 
-/// A table whose objects are being looked at.
+/// The table being scanned.
 struct Table {
     id: TableId,
     times: Times,
@@ -115,7 +115,7 @@ struct Table {
 }
 
 impl Known {
-    /// Whether a table was there once. A younger one may not have been archived yet.
+    /// Whether a table existed and was deleted. A newer one may just not be archived yet.
     fn has_lost(&self, table: TableId) -> bool {
         table != TableId::CATALOGUE && table.0 <= self.last_id && !self.tables.contains(&table)
     }
@@ -150,7 +150,7 @@ impl Outcome {
 }
 
 impl Retention {
-    /// No pass is under way in this process.
+    /// Starts with no pass in progress.
     pub fn new(cluster: ClusterId) -> Retention {
         Retention { cluster, cursor: None, unsaved: 0, table: None, outcome: Outcome::default() }
     }
@@ -253,8 +253,8 @@ impl Retention {
     }
 }
 
-/// A name after all objects of a partition, including future ones. Judging only some of them would delete the parts of
-/// bases that were not listed.
+/// A name after all objects of a partition, including future ones. Evaluating only some of them would delete the parts
+/// of unlisted snapshots.
 fn end_of(folder: Folder) -> String {
     format!("{folder}z")
 }
@@ -290,7 +290,7 @@ impl<O: Objects> Archive<'_, O> {
         Ok(moments)
     }
 
-    /// Which tables there are. Nothing if the archive does not tell: then none is taken for gone.
+    /// The existing tables. `None` if the archive cannot provide them; no table then counts as deleted.
     async fn known(&self, cluster: ClusterId) -> Option<Known> {
         let (table, partition) = (TableId::CATALOGUE, PartitionId::CATALOGUE);
         let wanted = Wanted::all(Folder { cluster, table, partition }, Until::End);
@@ -309,12 +309,12 @@ impl<O: Objects> Archive<'_, O> {
             }
             ControlFlow::<()>::Continue(())
         };
-        // A catalogue fits into memory, so nothing is written beside the archive.
+        // The catalogue fits in memory, so nothing spills.
         self.rebuild(self.store, &wanted, usize::MAX, take).await.ok()?;
         last_id.filter(|_| is_read).map(|last_id| Known { tables: known, last_id })
     }
 
-    /// Deletes what turns out to be needless when all objects of a table were seen.
+    /// Deletes the garbage that can only be identified once the entire table is listed.
     async fn tidy_table(
         &self,
         cluster: ClusterId,
@@ -333,7 +333,7 @@ impl<O: Objects> Archive<'_, O> {
             let objects = self.list(&folder.to_string(), "").await?;
             let is_end = |object: &&Stored| LogName::parse(&object.name).is_some_and(|log| log.is_end);
             let is_parent = |object: &&Stored| object.name.starts_with(&folder.parents());
-            // While the end is there, the next attempt finds the rest.
+            // Delete the final log last, so that a retry finds the rest.
             let (end, rest): (Vec<_>, Vec<_>) = objects.iter().partition(is_end);
             let rest = rest.into_iter().filter(|object| !stays_known || !is_parent(object)).collect();
             self.delete(rest, tidied).await?;
@@ -344,7 +344,7 @@ impl<O: Objects> Archive<'_, O> {
         Ok(())
     }
 
-    /// Deletes objects. Those of one folder are gone before the next one's turn comes.
+    /// Deletes objects, one folder after another.
     async fn delete(&self, objects: Vec<&Stored>, tidied: &mut Tidied) -> Result<(), ObjectError> {
         for together in objects.chunk_by(|one, next| folder_of(one) == folder_of(next)) {
             for batch in together.chunks(NAMES_MAX) {

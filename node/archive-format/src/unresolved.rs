@@ -51,7 +51,7 @@ fn replay(log: &Log, prepared: &mut Prepared) -> Result<(), FormFault> {
     Ok(())
 }
 
-/// Prepared rows sort before all items of a base but one.
+/// At most one item of a snapshot sorts before the prepare rows.
 async fn read_base(store: &impl Objects, folder: Folder, base: &BaseName) -> Result<Prepared, RebuildError> {
     let name = base.in_folder(folder);
     let manifest =

@@ -1,16 +1,16 @@
-//! Goes through the objects of tables, a partition at a time.
+//! Iterates over the objects of tables, one partition at a time.
 
 use crate::names::{Folder, table_in};
 use evenkeel_host::{ObjectError, Objects, Stored};
 use evenkeel_model::TableId;
 use std::vec;
 
-/// Objects that stand together.
+/// The objects of one partition, or the table-level objects of one table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     /// Their table.
     pub table: TableId,
-    /// Their partition; nothing for those of the whole table.
+    /// Their partition; `None` for table-level objects.
     pub folder: Option<Folder>,
     /// The objects, in the order of their names.
     pub objects: Vec<Stored>,
@@ -22,14 +22,14 @@ pub struct Walk<'a, O> {
     store: &'a O,
     folder: String,
     page: vec::IntoIter<Stored>,
-    /// The last object of the page, if there are more behind it.
+    /// The page's last name, if more pages follow.
     more_behind: Option<String>,
     /// The first object of the next group.
     next: Option<Stored>,
 }
 
 impl<'a, O: Objects> Walk<'a, O> {
-    /// Through a folder: that [of all tables](crate::names::tables) or [of one](crate::names::table_folder).
+    /// Lists the folder [of all tables](crate::names::tables) or [of one](crate::names::table_folder).
     pub fn new(store: &'a O, folder: String) -> Walk<'a, O> {
         Walk::after(store, folder, String::new())
     }
@@ -40,14 +40,14 @@ impl<'a, O: Objects> Walk<'a, O> {
         Walk { store, folder, page, more_behind, next: None }
     }
 
-    /// The next objects that stand together; tables and their partitions come in the order of their ids.
+    /// The next group, in order of table and partition id.
     ///
     /// # Errors
     /// Names cannot be listed.
     pub async fn next(&mut self) -> Result<Option<Group>, ObjectError> {
         let mut group: Option<Group> = None;
         while let Some(object) = self.next_object().await? {
-            // What has another name was not stored by this program.
+            // Skip objects that this program did not store.
             let Some(table) = table_in(&object.name) else { continue };
             let folder = Folder::of(&object.name).map(|(folder, _)| folder);
             match &mut group {

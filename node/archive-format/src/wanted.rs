@@ -1,4 +1,4 @@
-//! What is wanted from an archive, what comes out of it, and what it may lack.
+//! Restore targets, results and errors.
 
 use crate::form::FormFault;
 use crate::names::{BaseName, Folder};
@@ -7,39 +7,39 @@ use evenkeel_model::{PartitionId, Slot, Source, Timestamp};
 use evenkeel_record::Position;
 use std::collections::BTreeSet;
 
-/// Content that is wanted from an archive.
+/// A restore target: the content to rebuild from an archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
     /// The partition.
     pub folder: Folder,
     /// As of when.
     pub until: Until,
-    /// The least encoded key.
+    /// Inclusive lower bound of the encoded keys.
     pub lower: Vec<u8>,
-    /// The least encoded key behind the range; nothing for no end.
+    /// Exclusive upper bound; `None` if unbounded.
     pub upper: Option<Vec<u8>>,
-    /// Names of objects that have turned out spoilt: others must stand in.
+    /// Names of corrupt objects to avoid.
     pub without: BTreeSet<String>,
 }
 
-/// How far content goes.
+/// Where replay stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
-    /// As far as the archive does.
+    /// At the end of the archive.
     End,
-    /// Up to this slot, which must be there.
+    /// At this slot, which must be archived.
     Slot(Slot),
-    /// All entries up to this time. A later one proves that they are there.
+    /// After all entries up to this time. A later entry proves that they are complete.
     Time(Timestamp),
 }
 
 impl Wanted {
-    /// Everything that a partition held.
+    /// A partition's full key range.
     pub fn all(folder: Folder, until: Until) -> Wanted {
         Wanted { folder, until, lower: Vec::new(), upper: None, without: BTreeSet::new() }
     }
 
-    /// What a range of keys of a source held.
+    /// A key range of a source.
     pub fn of(source: &Source, lower: &[u8], upper: Option<&[u8]>) -> Wanted {
         let until = if source.time == Source::NEWEST { Until::End } else { Until::Time(source.time) };
         let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
@@ -47,7 +47,7 @@ impl Wanted {
     }
 }
 
-/// What came out.
+/// The result of a rebuild.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rebuilt {
     /// The last entry that it includes.
@@ -60,9 +60,9 @@ pub struct Rebuilt {
     pub items: u64,
     /// Their size by DynamoDB's rules, in bytes.
     pub bytes: u64,
-    /// Whether it rests on a base that all copies agreed with, or on the whole log.
+    /// Whether it is based on a snapshot that all replicas agreed with, or on the complete log.
     pub is_sure: bool,
-    /// The base that it began with.
+    /// The snapshot it started from.
     pub base: Option<(Folder, BaseName)>,
 }
 
@@ -74,7 +74,7 @@ pub enum Lacking {
     NotYet {
         /// The partition.
         partition: PartitionId,
-        /// The last slot that is there.
+        /// The last archived slot.
         upto: Slot,
     },
     /// There are later entries, but not these.
@@ -87,12 +87,12 @@ pub enum Lacking {
         /// The last one.
         to: Slot,
     },
-    /// It begins later than what is wanted.
+    /// The archive starts after the target.
     #[error("the archive of partition {partition} starts after the requested point")]
     Earlier {
         /// The partition.
         partition: PartitionId,
-        /// When it begins; nothing if there is none.
+        /// Its start; `None` if nothing is archived.
         from: Option<Timestamp>,
     },
 }
@@ -103,7 +103,7 @@ pub enum RebuildError {
     /// Something is missing.
     #[error(transparent)]
     Lacking(#[from] Lacking),
-    /// The object store did not do its part.
+    /// An object store request failed.
     #[error(transparent)]
     Store(#[from] ObjectError),
     /// An object is corrupt. An attempt without it may succeed.

@@ -1,15 +1,15 @@
-//! What a core does about its log: it reads it once more, in the background, and sees to it that the archive has all of it.
+//! A core's archiver: tails the WAL in the background and ensures that all of it is archived.
 //!
 //! ```text
-//! the log ──────► Collector ── chosen entries, in stretches ──► what does the archive have?
-//!      ▲                                                        ├ it ends inside: the rest is sent
-//!      │                                                        ├ all of it: nothing more to do
-//!      └──────────── held until the archive has them ◄──────────┴ it lacks what comes before: others may have that;
-//!                                                                 else a base is made of what is here
+//! the WAL ──────► Collector ── runs of chosen entries ────────► where does the archive end?
+//!      ▲                                                        ├ inside the run: upload the rest
+//!      │                                                        ├ after it: nothing to do
+//!      └──────────── retained until archived ◄──────────────────┴ before it: other replicas may fill the gap;
+//!                                                                 otherwise snapshot the local replica
 //! ```
 //!
-//! The log is the queue. No write waits for it, and a restart, a new leader, a split and a store that was away are
-//! one case. A core remembers nothing of the archive that it could not read there again.
+//! The WAL is the queue. Writes never wait for archiving, and restarts, leader changes, splits and store outages are
+//! all handled alike. Everything a core knows about the archive can be read from it again.
 
 use crate::breath::Breath;
 use crate::closing::Closing;
@@ -37,34 +37,34 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How a core keeps the archive.
+/// Archiver settings.
 pub struct Settings {
-    /// How long what was written may wait before it is sent.
+    /// Maximum delay between a write and its upload.
     pub every: Duration,
-    /// Memory for records that are to be sent.
+    /// Memory for records awaiting upload.
     pub kept_bytes: usize,
-    /// How fast content is read to be compared with the archive; asked each time, because it may change.
+    /// Read rate limit for comparisons with the archive. A closure, because it can change at runtime.
     pub reference_bytes_per_second: Box<dyn Fn() -> u64>,
 }
 
-/// Why an order was not carried out.
+/// Why an archive command did not complete.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Unfinished {
-    /// The partition is not here.
+    /// The partition is not on this shard.
     #[error("the partition is not on this shard")]
     NotHere,
     /// Another member leads its group.
     #[error("this replica is not the leader: {0}")]
     NotLeader(Box<Redirect>),
-    /// It is being done. The order may be repeated.
+    /// In progress. The command may be repeated.
     #[error("{0}")]
     UnderWay(String),
-    /// It cannot be done.
+    /// It failed permanently.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Keeps the archive of a core.
+/// Archives one core's WAL.
 pub struct Archiver<D: Disk, R: Runtime> {
     pub(crate) cluster: ClusterId,
     pub(crate) shard: Rc<Shard<D, R>>,
@@ -73,10 +73,10 @@ pub struct Archiver<D: Disk, R: Runtime> {
     pub(crate) courier: Courier,
     pub(crate) settings: Settings,
     pub(crate) counts: Counts,
-    /// What of the log the archive may lack.
+    /// WAL entries that may not be archived yet.
     pub(crate) log: RefCell<Collector<R>>,
     pub(crate) reader: Reader,
-    /// The memory of objects that were sent.
+    /// Reusable object buffers.
     pub(crate) object_rooms: RefCell<Rooms>,
     pub(crate) wishes: Wishes,
     pub(crate) bases: Bases,
@@ -117,7 +117,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         })
     }
 
-    /// Keeps the archive until it is [closed](Self::close). Nothing of it is left a second later, whatever the store does.
+    /// Runs until [closed](Self::close). All its tasks end within a second of that, even if the store hangs.
     pub async fn run(self: Rc<Self>) {
         let this = Rc::clone(&self);
         self.spawn(async move { this.check_marks().await });
@@ -134,7 +134,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }
     }
 
-    /// Until the next look is due, takes in what is written while it is still in memory.
+    /// Until the next poll, collects new records while they are still in memory.
     async fn read_along(&self) {
         let until_ns = self.runtime.now_ns() + self.pause_ns();
         while let Some(left_ns @ 1..) = until_ns.checked_sub(self.runtime.now_ns()) {
@@ -147,7 +147,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }
     }
 
-    /// Begins nothing more.
+    /// Stops starting new work.
     pub fn close(&self) {
         self.closing.close();
     }
@@ -160,7 +160,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         });
     }
 
-    /// How far the archive is.
+    /// The archiving progress.
     pub fn state(&self) -> ArchiveState {
         ArchiveState {
             is_on: true,
@@ -172,22 +172,22 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }
     }
 
-    /// What it has done.
+    /// The archiver's counters.
     pub fn counts(&self) -> &Counts {
         &self.counts
     }
 
-    /// How long what was written may wait.
+    /// Maximum upload delay.
     pub(crate) fn every_ns(&self) -> u64 {
         self.settings.every.as_nanos() as u64
     }
 
-    /// Pause between two looks.
+    /// Polling interval.
     pub(crate) fn pause_ns(&self) -> u64 {
         self.every_ns().min(LOOK_EVERY.as_nanos() as u64)
     }
 
-    /// What is to be known of a partition in whose log there is something new.
+    /// The collector's information on a partition with new WAL records.
     pub(crate) fn about(&self, id: PartitionId, generation: Generation) -> About {
         let Some(partition) = self.shard.serving(id, generation) else {
             return About { keeps: Keeps::Places, table: None };
@@ -209,7 +209,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         Folder { cluster: self.cluster, table, partition }
     }
 
-    /// What a partition held at some time. Its halves may be in the same objects as others.
+    /// The restore target for a partition's key range. Child partitions may share objects with others.
     pub(crate) fn wanted(&self, row: &PartitionRow, until: Until) -> Wanted {
         let (lower, upper) = (row.lower.clone(), row.upper.clone());
         Wanted { lower, upper, ..Wanted::all(self.folder(row.table, row.id), until) }

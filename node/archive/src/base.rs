@@ -1,4 +1,4 @@
-//! Stores a base: its parts as they come, and the manifest when all of them are there.
+//! Uploads a snapshot: each part as it fills, then the manifest.
 
 use crate::form::Parts;
 use crate::names::{BaseName, Folder};
@@ -7,16 +7,16 @@ use evenkeel_host::ObjectError;
 use evenkeel_model::{Generation, Slot, Timestamp};
 use evenkeel_storage::Position;
 
-/// Where a base goes.
+/// Where a snapshot is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shelf {
-    /// Among those that content is rebuilt from.
+    /// With the snapshots used for restores.
     Bases,
-    /// Aside, for people who want to know what a repair has replaced.
+    /// Separately, so that operators can inspect what a repair replaced.
     Kept,
 }
 
-/// A base that is being stored. `put` stores an object.
+/// A snapshot upload in progress. `put` stores one object.
 pub(crate) struct BaseWriter<P> {
     way: Way<P>,
     parts: Parts,
@@ -39,7 +39,7 @@ impl<P: AsyncFn(String, Bytes) -> Result<(), ObjectError>> Way<P> {
 }
 
 impl<P: AsyncFn(String, Bytes) -> Result<(), ObjectError>> BaseWriter<P> {
-    /// A base of a partition as of a slot. `writer` is drawn at random.
+    /// Starts a partition's snapshot as of a slot. `writer` is random.
     pub fn new(
         folder: Folder,
         generation: Generation,
@@ -51,7 +51,7 @@ impl<P: AsyncFn(String, Bytes) -> Result<(), ObjectError>> BaseWriter<P> {
         BaseWriter { way: Way { folder, shelf, put }, parts: Parts::new(folder, generation, slot, writer) }
     }
 
-    /// Adds an item, behind the one before.
+    /// Adds the next item in key order.
     pub async fn add(&mut self, key: &[u8], image: &[u8]) -> Result<(), ObjectError> {
         match self.parts.add(key, image) {
             Some((name, part)) => self.way.store(name.in_folder(self.way.folder), part).await,
@@ -59,7 +59,7 @@ impl<P: AsyncFn(String, Bytes) -> Result<(), ObjectError>> BaseWriter<P> {
         }
     }
 
-    /// Completes the base. `at` is the last entry that it includes, `time` the greatest timestamp up to there.
+    /// Completes the snapshot. `at` is its last entry, `time` the greatest timestamp up to it.
     pub async fn finish(self, at: Position, time: Timestamp, is_sure: bool) -> Result<BaseName, ObjectError> {
         let BaseWriter { way, parts } = self;
         let (last, (name, manifest)) = parts.finish(at, time, is_sure);

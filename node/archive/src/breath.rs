@@ -1,16 +1,16 @@
-//! Has work on a core pause, so that requests have their turn.
+//! Paces background work so that it yields the core to requests.
 
 use evenkeel_host::Runtime;
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Bytes that are copied and summed up without a pause: about a tenth of a millisecond.
+/// Bytes copied and checksummed between pauses: about 0.1 ms.
 const BYTES_MAX: usize = 256 * 1024;
-/// How long others have the core then, at least.
+/// Minimum length of a pause.
 const PAUSE: Duration = Duration::from_micros(200);
 
-/// What all work of an archiver shares, however many tasks that are.
+/// The pacing budget shared by all of an archiver's tasks.
 pub(crate) struct Breath<R> {
     runtime: R,
     turn: Semaphore,
@@ -18,12 +18,12 @@ pub(crate) struct Breath<R> {
 }
 
 impl<R: Runtime> Breath<R> {
-    /// Nothing was done yet.
+    /// Starts with a full budget.
     pub fn new(runtime: R) -> Breath<R> {
         Breath { runtime, turn: Semaphore::new(1), bytes: Cell::default() }
     }
 
-    /// Pauses if so much was done since the last pause that these bytes would be too many.
+    /// Pauses if these bytes would exceed the budget since the last pause.
     pub async fn before(&self, bytes: usize) {
         let _turn = self.turn.acquire().await.expect("it is never closed");
         if self.bytes.get() + bytes > BYTES_MAX && self.bytes.get() > 0 {

@@ -1,7 +1,7 @@
-//! Reads entries from the log once more that are to be sent, and whose records are not in memory: those of a leader that
-//! is gone before it has sent them, and those for which there was no room.
+//! Rereads from the WAL entries that must be uploaded but are not buffered: those a former leader did not upload, and
+//! those that did not fit in memory.
 //!
-//! One walk over the log does it for all partitions.
+//! One WAL scan serves all partitions.
 
 use crate::archiver::Archiver;
 use crate::collector::{About, Collector, Keeps};
@@ -16,11 +16,11 @@ use evenkeel_storage::{LogRead, Position};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Of the partitions that are wanted: the table, and the last entry that is known to be chosen.
+/// For each requested partition, its table and its last entry known to be chosen.
 type Ends = BTreeMap<(PartitionId, Generation), (Option<TableId>, Option<Position>)>;
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
-    /// Sends what stretches have behind these places.
+    /// Uploads each run's entries after the given position.
     pub(crate) async fn catch_up(self: &Rc<Self>, wanted: Vec<(Stretch, Position)>) {
         for (stretch, archived) in &wanted {
             self.log.borrow_mut().know(stretch.partition, *archived);

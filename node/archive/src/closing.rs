@@ -1,9 +1,9 @@
-//! An end that others wait for.
+//! An awaitable shutdown signal.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 
-/// Whether something is over. It never begins again.
+/// A one-way shutdown flag.
 #[derive(Debug, Default)]
 pub(crate) struct Closing {
     is_over: AtomicBool,
@@ -11,15 +11,15 @@ pub(crate) struct Closing {
 }
 
 impl Closing {
-    /// It is over.
+    /// Signals shutdown.
     pub fn close(&self) {
         self.is_over.store(true, Ordering::Release);
         self.told.notify_waiters();
     }
 
-    /// Resolves when it is over.
+    /// Resolves on shutdown.
     pub async fn closed(&self) {
-        // This hears of an end that comes between the two lines.
+        // Register first, so that a close between these two lines is not missed.
         let told = self.told.notified();
         if !self.is_over.load(Ordering::Acquire) {
             told.await;

@@ -1,16 +1,16 @@
-//! Follows the log of a core: what in it is chosen, and not in the archive yet.
+//! Tails a core's WAL and tracks the entries that are chosen but not archived yet.
 //!
-//! It repeats what a start does with the same records (`storage::partitions::replay`), and so knows of each partition what
-//! its member here knew at that point of the log. It does no IO.
+//! It mirrors WAL replay (`storage::partitions::replay`), so it knows what each local member knew at that point of the
+//! WAL. It does no IO.
 //!
-//! | record | what becomes of the partition's stretch |
+//! | record | effect on the partition's run of entries |
 //! |---|---|
-//! | entry | it comes in, in place of what had its slot and all behind; what its header says is chosen is so |
-//! | entry that does not continue the log here | the stretch is over, another one begins |
-//! | accepted again | what its header says is chosen is so |
-//! | split | everything is chosen, the stretch is over; the halves go on behind it |
-//! | taken over | what is not known to be chosen is void |
-//! | created, dropped, begin | the stretch is over; other members have what is not known to be chosen |
+//! | entry | replaces the entries from its slot on; advances the chosen slot from its header |
+//! | entry that does not continue the log | closes the run and starts another |
+//! | accepted again | advances the chosen slot from its header |
+//! | split | marks everything chosen and closes the run; the children continue after it |
+//! | taken over | discards entries not known to be chosen |
+//! | created, dropped, begin | closes the run; other members have the entries not known to be chosen |
 
 use crate::limits::KEPT_BYTES_MAX;
 use crate::mistakes;
@@ -24,21 +24,21 @@ use evenkeel_storage::{Position, read_split};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
-/// How long a stretch that is over waits for others to send it, if its records are not at hand.
+/// How long a closed run without buffered records waits for another replica to upload it.
 const OVER_NS: u64 = 30_000_000_000;
 
-/// What a core keeps in memory of a partition that is written to.
+/// What a core buffers for a partition that receives writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keeps {
-    /// Records: it leads, so it will send them.
+    /// The records: it is the leader and will upload them.
     Records,
-    /// Only which entries there are: others will send them, unless they are lost.
+    /// Positions only: another replica uploads the entries unless it fails.
     Places,
-    /// Nothing: it has only the log, and others have both.
+    /// Nothing: this is a log replica, and the full replicas have everything.
     Nothing,
 }
 
-/// What a core knows of a partition in whose log there is something new.
+/// Information on a partition with new WAL records.
 #[derive(Clone, Copy, Debug)]
 pub struct About {
     /// What the collector keeps of it.
@@ -47,33 +47,33 @@ pub struct About {
     pub table: Option<TableId>,
 }
 
-/// Follows the log of a core.
+/// Tails a core's WAL.
 pub struct Collector<R> {
     runtime: R,
     /// How long a partition's entries may wait.
     every_ns: u64,
     open: BTreeMap<PartitionId, Stretch>,
     over: Vec<Stretch>,
-    /// The last place of each partition up to which the archive is known to have all of it.
+    /// For each partition, the position up to which it is known to be fully archived.
     known: HashMap<PartitionId, Position>,
-    /// The memory of records that were sent.
+    /// Reusable record buffers.
     rooms: Rooms,
 }
 
 impl<R: Runtime> Collector<R> {
-    /// Knows nothing yet.
+    /// An empty collector.
     pub fn new(runtime: R, every: Duration) -> Collector<R> {
         let every_ns = every.as_nanos() as u64;
         let (open, over, known) = Default::default();
         Collector { runtime, every_ns, open, over, known, rooms: Rooms::new(KEPT_BYTES_MAX) }
     }
 
-    /// Up to where the archive is known to have a partition.
+    /// The position up to which a partition is known to be archived.
     pub fn known(&self, partition: PartitionId) -> Option<Position> {
         self.known.get(&partition).copied()
     }
 
-    /// The archive has everything of a partition up to here.
+    /// Records that a partition is archived up to this position.
     pub fn know(&mut self, partition: PartitionId, upto: Position) {
         let known = self.known.entry(partition).or_insert(upto);
         if known.slot < upto.slot {
@@ -81,12 +81,12 @@ impl<R: Runtime> Collector<R> {
         }
     }
 
-    /// Nobody here will go on with a partition, or it is not certain what the archive has of it.
+    /// Forgets a partition's archived position, which is no longer needed or no longer certain.
     pub fn forget(&mut self, partition: PartitionId) {
         self.known.remove(&partition);
     }
 
-    /// Takes in the next record of the log.
+    /// Processes the next WAL record.
     pub fn take(
         &mut self,
         frame: u64,
@@ -151,7 +151,7 @@ impl<R: Runtime> Collector<R> {
         self.choose_upto(id, header.chosen);
     }
 
-    /// Everything up to a slot is chosen, if the entry is here from which that is known.
+    /// Marks everything up to `upto` as chosen, if the entry `at` that proves it is present.
     pub fn choose(&mut self, (id, generation): (PartitionId, Generation), at: Position, upto: Slot) {
         let stretch = self.open.get(&id).filter(|stretch| stretch.generation == generation);
         if stretch.is_some_and(|stretch| stretch.position(at.slot) == Some(at)) {
@@ -169,8 +169,8 @@ impl<R: Runtime> Collector<R> {
         }
     }
 
-    /// A partition is over, and its halves go on behind its last entry. They are seen to even if nobody writes to them:
-    /// the archive must know where they come from.
+    /// Closes the parent's run and starts the children's after its last entry. Idle children are processed too, because
+    /// the archive must record their parent.
     fn split(&mut self, frame: u64, record: &RecordView<'_>, end: Position) {
         let (id, now_ns) = (record.header.partition, self.runtime.now_ns());
         let halves = read_split(record.payload).map(|(_, halves)| halves.map(|half| row_of(half.meta)));
@@ -188,7 +188,7 @@ impl<R: Runtime> Collector<R> {
         }
     }
 
-    /// Nothing follows what is here of a partition.
+    /// Closes the partition's current run.
     fn close(&mut self, id: PartitionId) {
         let Some(mut stretch) = self.open.remove(&id) else { return };
         stretch.drop_tail();
@@ -201,7 +201,7 @@ impl<R: Runtime> Collector<R> {
         }
     }
 
-    /// The partition is gone from here.
+    /// The partition has left this shard.
     fn end(&mut self, id: PartitionId) {
         self.close(id);
         if self.over.iter().all(|stretch| stretch.partition != id) {
@@ -209,13 +209,13 @@ impl<R: Runtime> Collector<R> {
         }
     }
 
-    /// A part of the log is gone: what follows does not continue what is here.
+    /// Handles a gap in the WAL: later records do not continue the current runs.
     pub fn tear(&mut self) {
         let ids: Vec<PartitionId> = self.open.keys().copied().collect();
         ids.into_iter().for_each(|id| self.close(id));
     }
 
-    /// Learns how far partitions are whose last entries are not known to be chosen. For busy ones the next records say it.
+    /// Advances runs with unchosen tails from the applied position. Busy partitions advance through their next records.
     pub fn ask(&mut self, applied: impl Fn(PartitionId, Generation) -> Option<Position>) {
         let waiting = self.open.values().filter(|stretch| stretch.is_waiting());
         let waiting: Vec<_> = waiting.map(|stretch| (stretch.partition, stretch.generation)).collect();
@@ -228,24 +228,24 @@ impl<R: Runtime> Collector<R> {
         }
     }
 
-    /// Begins a stretch without entries behind a place of which the log says nothing, so that it is seen to at once.
+    /// Starts an empty run, due immediately, after a position that is not in the WAL.
     pub fn begin(&mut self, of: (PartitionId, Generation), table: TableId, place: Position) {
         let mut stretch = Stretch::new(of, Some(table), Some(place), place.slot.next(), 0);
         stretch.due_ns = self.runtime.now_ns();
         self.open.insert(of.0, stretch);
     }
 
-    /// Whether there is a stretch of a partition.
+    /// Whether the partition has a run.
     pub fn has(&self, id: PartitionId) -> bool {
         self.open.contains_key(&id) || self.over.iter().any(|stretch| stretch.partition == id)
     }
 
-    /// All stretches.
+    /// All runs.
     pub fn stretches(&self) -> impl Iterator<Item = &Stretch> {
         self.over.iter().chain(self.open.values())
     }
 
-    /// Gives out stretches that are over, or all others, if they are due.
+    /// Takes out the due runs: the closed ones if `is_over`, otherwise the open ones.
     pub fn take_due(&mut self, is_over: bool, is_due: impl Fn(&Stretch) -> bool) -> Vec<Stretch> {
         if is_over {
             let (due, others) = std::mem::take(&mut self.over).into_iter().partition(is_due);
@@ -257,7 +257,7 @@ impl<R: Runtime> Collector<R> {
         due.into_iter().filter_map(|id| self.open.remove(&id)).collect()
     }
 
-    /// Takes a stretch back that was given out.
+    /// Puts back a run that was taken out.
     pub fn give_back(&mut self, stretch: Stretch) {
         if stretch.is_over {
             self.over.push(stretch);
@@ -266,7 +266,7 @@ impl<R: Runtime> Collector<R> {
         }
     }
 
-    /// Takes a stretch back of which nobody here has to send anything more.
+    /// Puts back a run that needs no further upload from this core.
     pub fn pass(&mut self, mut stretch: Stretch) {
         stretch.pass(&mut self.rooms);
         if stretch.is_waiting() {
@@ -276,7 +276,7 @@ impl<R: Runtime> Collector<R> {
         }
     }
 
-    /// Has a partition seen to as soon as its stretch may be.
+    /// Makes a partition's run due as early as allowed.
     pub fn hurry(&mut self, id: PartitionId) {
         let stretch = self.open.get_mut(&id).filter(|stretch| stretch.due_ns < u64::MAX);
         stretch.into_iter().for_each(|stretch| stretch.due_ns = 0);
@@ -287,7 +287,7 @@ impl<R: Runtime> Collector<R> {
         self.stretches().map(Stretch::record_bytes).sum()
     }
 
-    /// The partitions with the most records: those of the others take no more memory than this.
+    /// The partitions with the largest buffers, such that the rest use at most `bytes_max`.
     pub fn longest(&self, bytes_max: usize) -> BTreeSet<PartitionId> {
         let mut bytes = self.record_bytes();
         let mut stretches: Vec<&Stretch> = self.stretches().collect();
@@ -302,7 +302,7 @@ impl<R: Runtime> Collector<R> {
         longest
     }
 
-    /// Gives memory back until all records take no more than this.
+    /// Drops buffers until at most `bytes_max` remain.
     pub fn shed(&mut self, bytes_max: usize) {
         let longest = self.longest(bytes_max);
         let all = self.over.iter_mut().chain(self.open.values_mut());

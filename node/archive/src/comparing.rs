@@ -1,13 +1,13 @@
-//! Holds copies and the archive against each other.
+//! Compares replicas with the archive.
 //!
 //! ```text
-//! all copies agree at a mark ── the archive gives the same? ── yes: the base it began with is sure now
-//!                                                           └─ no, and that base goes back to one copy: that one was wrong
-//!                                                           └─ no, and it is sure: somebody has to know of it
+//! replicas agree at a consistency point ── archive matches? ── yes: its snapshot is now verified
+//!                                                           └─ no, snapshot unverified: its source replica was wrong
+//!                                                           └─ no, snapshot verified: report it
 //! ```
 //!
-//! Nobody can say who is right if a sure archive and all copies differ. So nothing is repaired then: what the archive gave is
-//! kept aside, and it begins anew.
+//! If a verified archive differs from all replicas, neither side can be proved right, so nothing is repaired. The
+//! archived content is saved separately and the archive restarts.
 
 use crate::archiver::Archiver;
 use crate::base::{BaseWriter, Shelf};
@@ -29,19 +29,19 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 
-/// How often a comparison says how far it is, in items.
+/// Items between progress updates.
 const TOLD_EVERY: u64 = 10_000;
 
-/// What a core knows of such comparisons.
+/// A core's comparison state.
 pub(crate) struct References {
-    /// There is one at a time.
+    /// Allows one comparison at a time.
     turn: Semaphore,
-    /// Marks at which all copies of a partition were equal, the newest of each.
+    /// Each partition's newest consistency point at which all replicas agreed.
     marks: RefCell<BTreeMap<PartitionId, Agreed>>,
     new: Notify,
-    /// The partition whose mark was looked at last.
+    /// The partition checked last.
     last: Cell<PartitionId>,
-    /// The last comparisons that somebody asked for.
+    /// The latest on-demand comparisons.
     compared: RefCell<BTreeMap<PartitionId, ReferenceCompared>>,
 }
 
@@ -53,7 +53,7 @@ impl Default for References {
 }
 
 impl References {
-    /// The next mark to look at: each partition has its turn.
+    /// The next consistency point to check, round-robin over partitions.
     fn next_mark(&self) -> Option<Agreed> {
         let mut marks = self.marks.borrow_mut();
         let next = marks.range((Excluded(self.last.get()), Unbounded)).next().or_else(|| marks.iter().next());
@@ -69,7 +69,7 @@ impl References {
     }
 }
 
-/// Ranges of keys that hold what differs.
+/// Key ranges that contain differences.
 #[derive(Debug, Default)]
 struct Differing {
     ranges: Vec<KeyRange>,
@@ -79,7 +79,7 @@ struct Differing {
 }
 
 impl Differing {
-    /// Takes in the next key.
+    /// Records the next key.
     fn add(&mut self, key: &[u8], is_same: bool) {
         self.items += 1;
         let belongs = self.is_open || self.ranges.len() >= RANGES_MAX;
@@ -96,7 +96,7 @@ impl Differing {
 }
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
-    /// Hears at which marks copies were found equal.
+    /// Collects the consistency points at which replicas agreed.
     pub(crate) fn take_agreed(&self) {
         let mut marks = self.references.marks.borrow_mut();
         for agreed in self.shard.take_agreed() {
@@ -107,7 +107,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }
     }
 
-    /// Holds the archive against what copies agreed on, one mark after the other.
+    /// Checks the archive against each agreed consistency point in turn.
     pub(crate) async fn check_marks(self: &Rc<Self>) {
         loop {
             let Some(agreed) = self.references.next_mark() else {
@@ -116,7 +116,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             };
             let turn = self.references.turn.acquire().await.expect("it is never closed");
             let checked = self.check(agreed).await;
-            // Whoever asks for a comparison does not wait for the pause.
+            // On-demand comparisons do not wait for the pause.
             drop(turn);
             match checked {
                 Ok(bytes) => self.rest_after(bytes).await,
@@ -125,13 +125,13 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }
     }
 
-    /// Reads no faster than it may.
+    /// Sleeps to enforce the read rate limit.
     async fn rest_after(&self, bytes: u64) {
         let bytes_per_second = (self.settings.reference_bytes_per_second)().max(1);
         self.runtime.sleep(Duration::from_millis(bytes.saturating_mul(1000) / bytes_per_second)).await;
     }
 
-    /// Rebuilds what copies held at a mark; yields how long that was.
+    /// Rebuilds the content at a consistency point and returns its size.
     async fn check(self: &Rc<Self>, agreed: Agreed) -> Result<u64, RebuildError> {
         let Agreed { partition: id, generation, mark, copies } = agreed;
         let Some(partition) = self.led(id, generation) else { return Ok(0) };
@@ -142,7 +142,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             return Ok(0);
         }
         let rebuilt = match self.courier.hash(wanted.clone()).await {
-            // It began after the mark.
+            // The archive starts after the consistency point.
             Err(RebuildError::Lacking(Lacking::Earlier { from: Some(_), .. })) => return Ok(0),
             Err(RebuildError::Lacking(_) | RebuildError::Spoilt { .. }) => {
                 self.begin_anew(id, generation, Lost::Missing);
@@ -153,7 +153,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         add(&self.counts.references, 1);
         let base = rebuilt.base.filter(|_| !rebuilt.is_sure);
         if rebuilt.hash == mark.content_hash {
-            // A single copy confirms nothing but itself, and a half only its own keys of what the whole held.
+            // A single replica verifies nothing, and a child covers only part of its parent's snapshot.
             if let Some(base) = base.filter(|(folder, _)| copies > 1 && folder.partition == id) {
                 self.courier.confirm(base).await?;
             }
@@ -176,7 +176,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         Ok(rebuilt.bytes)
     }
 
-    /// Keeps aside what the archive gives as of a slot.
+    /// Saves the archived content as of a slot for inspection.
     async fn keep_archived(
         &self,
         wanted: Wanted,
@@ -195,8 +195,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         Ok(())
     }
 
-    /// Compares what a partition that is led here holds with what the archive gives, if `begin` and none is under way;
-    /// tells how far the last comparison is.
+    /// If `begin` is set and none is running, starts comparing a locally led partition with the archive. Returns the
+    /// latest comparison's progress.
     pub fn compare_reference(
         self: &Rc<Self>,
         partition: &Rc<Partition<D, R>>,
@@ -234,7 +234,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         loop {
             let compared = self.differences(id, Content::new(pinned.clone()), &wanted).await;
             match &compared {
-                // Others may stand in for that object.
+                // Other objects may cover the same entries.
                 Err(Unmade::Archive(RebuildError::Spoilt { name, .. }))
                     if wanted.without.insert(name.clone()) => {}
                 _ => return compared,

@@ -1,4 +1,4 @@
-//! What the archiver of a core has done, in plain cells.
+//! Per-core archiver counters.
 
 use std::cell::Cell;
 
@@ -9,17 +9,17 @@ pub struct Counts {
     pub objects: Cell<u64>,
     /// Their size in bytes.
     pub sent_bytes: Cell<u64>,
-    /// Calls of the object store that have failed for good.
+    /// Object store requests that failed after all retries.
     pub failures: Cell<u64>,
-    /// How often seconds of a partition were lost to the archive.
+    /// Gaps recorded in the archive.
     pub gaps: Cell<u64>,
-    /// Comparisons of copies with the archive.
+    /// Comparisons of replicas with the archive.
     pub references: Cell<u64>,
-    /// How many of these found that all copies differ from it.
+    /// Comparisons in which all replicas differed from the archive.
     pub differences: Cell<u64>,
 }
 
-/// Counts so many more.
+/// Increments a counter.
 pub(crate) fn add(count: &Cell<u64>, more: u64) {
     count.set(count.get() + more);
 }

@@ -1,11 +1,11 @@
-//! The way from cores to the thread that speaks to the object store.
+//! The object store proxy: a channel from the cores to the object store thread.
 //!
 //! ```text
 //! core ── Courier ── requests ──► Runner ── store
 //!            ▲────── answers ───────┘
 //! ```
 //!
-//! Requests wait for their turn at the store's end. They are few: each task of a core has one under way.
+//! Requests queue on the store's side. The queue is short: each task has at most one in flight.
 
 use crate::closing::Closing;
 use crate::form::Item;
@@ -23,10 +23,10 @@ use evenkeel_model::ClusterId;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-/// Takes what came of a request.
+/// The reply channel of a request.
 pub(crate) type Answer<T, E> = oneshot::Sender<Result<T, E>>;
 
-/// What cores ask for; see the methods of [`Courier`].
+/// A request from a core; see the methods of [`Courier`].
 pub(crate) enum Request {
     Put { name: String, content: Bytes, answer: Answer<(), ObjectError> },
     Get { name: String, answer: Answer<Bytes, ObjectError> },
@@ -39,21 +39,21 @@ pub(crate) enum Request {
     Tidy { windows: Vec<Window>, others_from_ms: u64, answer: Answer<Tidied, RebuildError> },
 }
 
-/// What both ends know.
+/// State shared by both ends.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     pub closing: Closing,
     pub health: Arc<Health>,
 }
 
-/// A core's end of the way. A clone leads to the same store.
+/// A core's handle to the object store thread. Clones share the store.
 #[derive(Clone, Debug)]
 pub struct Courier {
     requests: mpsc::UnboundedSender<Request>,
     shared: Arc<Shared>,
 }
 
-/// Content that is being rebuilt.
+/// A rebuild in progress.
 #[derive(Debug)]
 pub struct Rebuilding {
     pages: mpsc::Receiver<Vec<Item>>,
@@ -61,7 +61,7 @@ pub struct Rebuilding {
     shared: Arc<Shared>,
 }
 
-/// A way to the archive of a cluster.
+/// Creates both ends of the proxy for a cluster's archive.
 pub fn courier(cluster: ClusterId, limits: CourierLimits) -> (Courier, Runner) {
     let (requests, asked) = mpsc::unbounded_channel();
     let shared = Arc::<Shared>::default();
@@ -69,14 +69,14 @@ pub fn courier(cluster: ClusterId, limits: CourierLimits) -> (Courier, Runner) {
 }
 
 impl Shared {
-    /// What came of a request, unless the way is closed before.
+    /// Awaits a request's result, unless the proxy closes first.
     async fn answer<T, E: From<ObjectError>>(
         &self,
         answered: oneshot::Receiver<Result<T, E>>,
     ) -> Result<T, E> {
         match unless(self.closing.closed(), answered).await {
             Some(Ok(result)) => result,
-            // The other end is gone, or was told to leave everything.
+            // The other end was dropped or closed.
             Some(Err(_)) | None => Err(ObjectError::Away("closing".to_owned()).into()),
         }
     }
@@ -84,7 +84,7 @@ impl Shared {
 
 impl Courier {
     fn send(&self, request: Request) {
-        // If the other end is gone, so is what would take the answer, and that is noticed.
+        // A failed send drops the reply channel, which the caller notices.
         let _ = self.requests.send(request);
     }
 
@@ -97,7 +97,7 @@ impl Courier {
         self.shared.answer(answered).await
     }
 
-    /// Stores an object. It is tried again [for a while](crate::limits::TRIED_FOR).
+    /// Stores an object, retrying [for a while](crate::limits::TRIED_FOR).
     ///
     /// # Errors
     /// See [`ObjectError`].
@@ -113,8 +113,7 @@ impl Courier {
         self.ask(|answer| Request::Get { name, answer }).await
     }
 
-    /// The objects in a folder whose names come behind `after`, as [`Objects::list`](evenkeel_host::Objects::list) gives
-    /// them.
+    /// Lists a folder after the name `after`, like [`Objects::list`](evenkeel_host::Objects::list).
     ///
     /// # Errors
     /// See [`ObjectError`].
@@ -122,7 +121,7 @@ impl Courier {
         self.ask(|answer| Request::List { folder, after, answer }).await
     }
 
-    /// Finds a way to what is wanted.
+    /// Finds a plan for the target.
     ///
     /// # Errors
     /// See [`plan`](crate::plan()).
@@ -130,7 +129,7 @@ impl Courier {
         self.ask(|answer| Request::Plan { wanted, answer }).await
     }
 
-    /// Begins to rebuild what is wanted.
+    /// Starts rebuilding the target.
     pub fn rebuild(&self, wanted: Wanted) -> Rebuilding {
         let (pages, taken) = mpsc::channel(PAGES_WAITING_MAX);
         let (answer, answered) = oneshot::channel();
@@ -138,7 +137,7 @@ impl Courier {
         Rebuilding { pages: taken, answered, shared: Arc::clone(&self.shared) }
     }
 
-    /// Rebuilds what is wanted and keeps nothing of it.
+    /// Rebuilds the target and discards the items.
     ///
     /// # Errors
     /// See [`RebuildError`].
@@ -146,7 +145,7 @@ impl Courier {
         self.ask(|answer| Request::Hash { wanted, answer }).await
     }
 
-    /// Rebuilds what is wanted and stores it as a base.
+    /// Rebuilds the target and stores it as a snapshot.
     ///
     /// # Errors
     /// See [`RebuildError`].
@@ -154,7 +153,7 @@ impl Courier {
         self.ask(|answer| Request::Extend { wanted, answer }).await
     }
 
-    /// Stores the manifest of a base under the name of one that is sure.
+    /// Stores a snapshot's manifest under its verified name.
     ///
     /// # Errors
     /// See [`RebuildError`].
@@ -162,7 +161,7 @@ impl Courier {
         self.ask(|answer| Request::Confirm { base, answer }).await
     }
 
-    /// Deletes what nobody needs any more.
+    /// Garbage-collects the archive.
     ///
     /// # Errors
     /// See [`tidy`](crate::tidy()).
@@ -170,26 +169,25 @@ impl Courier {
         self.ask(|answer| Request::Tidy { windows, others_from_ms, answer }).await
     }
 
-    /// Ends everything that waits for the store, on all cores.
+    /// Cancels all pending store requests, on all cores.
     pub fn close(&self) {
         self.shared.closing.close();
     }
 
-    /// Since when the store does not do its work, in milliseconds since the Unix epoch, and what it says; nothing if it
-    /// does.
+    /// Since when the store has been failing, in Unix milliseconds, and its error. `None` if it is healthy.
     pub fn failing(&self) -> Option<(u64, String)> {
         self.shared.health.failing()
     }
 }
 
-/// The same, an item at a time.
+/// A rebuild read one item at a time.
 pub(crate) struct Items {
     pages: Rebuilding,
     page: std::vec::IntoIter<Item>,
 }
 
 impl Items {
-    /// The next item, in the order of keys; nothing at the end, or when it fails.
+    /// The next item in key order; `None` at the end or on failure.
     pub async fn next(&mut self) -> Option<Item> {
         loop {
             match self.page.next() {
@@ -206,23 +204,23 @@ impl Items {
 }
 
 impl Rebuilding {
-    /// Gives it out an item at a time.
+    /// Converts to an item-by-item reader.
     pub(crate) fn items(self) -> Items {
         Items { pages: self, page: Vec::new().into_iter() }
     }
 
-    /// The next items, in the order of keys; nothing at the end, or when it fails.
+    /// The next page in key order; `None` at the end or on failure.
     pub async fn next(&mut self) -> Option<Vec<Item>> {
         unless(self.shared.closing.closed(), self.pages.recv()).await.flatten()
     }
 
-    /// What came out, once there are no more items. Only then they are what was wanted.
+    /// The result, after the last item. The items are valid only if this succeeds.
     ///
     /// # Errors
     /// See [`RebuildError`].
     pub async fn end(self) -> Result<Rebuilt, RebuildError> {
         let Rebuilding { pages, answered, shared } = self;
-        // Whoever does not want the rest ends it.
+        // Dropping the receiver cancels an unfinished rebuild.
         drop(pages);
         shared.answer(answered).await
     }

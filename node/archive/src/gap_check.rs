@@ -9,8 +9,8 @@ use evenkeel_model::{TableId, Timestamp};
 const NS_PER_MS: u64 = 1_000_000;
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
-    /// Refuses a cut of a table as of a time that is in a gap: what it held then cannot be restored. If somebody wants what
-    /// it holds now, the same order will do later: an archive that begins with a partition has it from that moment on.
+    /// Rejects a restore point that falls in a gap. If `is_now`, the same command can succeed later: once a partition's
+    /// archive starts, it covers all later times.
     ///
     /// # Errors
     /// See [`Unfinished`].

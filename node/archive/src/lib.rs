@@ -1,13 +1,13 @@
-//! The archive: the logs and contents of partitions in an object store.
+//! The archive: partition logs and snapshots in an object store.
 //!
 //! - [`evenkeel_archive_format`], re-exported here, has the format, its readers and retention.
-//! - An [`Archiver`] sees to what a core does about its log. It speaks to the store by a [`Courier`], whose [`Runner`] has a
-//!   thread of its own. [`Patient`] is for those that ask a store themselves.
+//! - An [`Archiver`] archives one core's WAL. It reaches the store through a [`Courier`], whose [`Runner`] has its own
+//!   thread. [`Patient`] adds retries for direct users of a store.
 //!
-//! The store is the only memory of what is archived. Objects never change, and their names tell what is in them. So two
-//! that hold the same do no harm, and nothing has to be agreed on. Only [`Watermarks`] are overwritten.
+//! The store is the only record of what is archived. Objects are immutable and named by their content, so duplicates
+//! are harmless and no coordination is needed. Only [`Watermarks`] are overwritten.
 //!
-//! This crate knows no socket, no clock of its own, and not which store it is.
+//! This crate has no sockets or clock of its own, and is independent of the kind of store.
 
 mod archiver;
 mod base;

@@ -1,5 +1,5 @@
-//! Bases: one is made of the archive when restores would read too much log or need a partition that was split long ago, and
-//! one of what a core holds when the archive has nothing to go on with.
+//! Takes snapshots: from the archive when restores would replay too much log or depend on an old parent partition, and
+//! from the local replica when the archive cannot be continued.
 
 use crate::archiver::Archiver;
 use crate::base::{BaseWriter, Shelf};
@@ -21,11 +21,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use tokio::sync::Semaphore;
 
-/// What a core knows of bases.
+/// A core's snapshot state.
 pub(crate) struct Bases {
     turns: Semaphore,
     under_way: RefCell<BTreeSet<PartitionId>>,
-    /// The logs behind the last base of a partition.
+    /// Each partition's logs since its last snapshot.
     logs: RefCell<HashMap<PartitionId, Legs>>,
 }
 
@@ -34,9 +34,9 @@ pub(crate) struct Bases {
 struct Legs {
     bytes: u64,
     objects: usize,
-    /// Whether one of them is the partition's own. A base needs that.
+    /// Whether any is the partition's own, which a snapshot requires.
     has_own: bool,
-    /// The greatest timestamp in those of the partition from which it was split, if they are read too.
+    /// The greatest timestamp in the parent's logs, if restores read them too.
     whole_until: Option<Timestamp>,
 }
 
@@ -48,7 +48,7 @@ impl Default for Bases {
 }
 
 impl Bases {
-    /// Takes note of a way to all of a partition.
+    /// Records the plan that restores the entire partition.
     pub fn note(&self, id: PartitionId, plan: &Plan) {
         let is_own = |folder: &Folder| folder.partition == id;
         let of_whole = plan.legs.iter().filter(|(folder, _)| !is_own(folder));
@@ -61,24 +61,24 @@ impl Bases {
         self.logs.borrow_mut().insert(id, legs);
     }
 
-    /// A log was sent.
+    /// Records an uploaded log.
     pub fn add_log(&self, id: PartitionId, log_bytes: u64) {
         if let Some(legs) = self.logs.borrow_mut().get_mut(&id) {
             (legs.bytes, legs.objects, legs.has_own) = (legs.bytes + log_bytes, legs.objects + 1, true);
         }
     }
 
-    /// Whether it is known how much log there is.
+    /// Whether the log size since the last snapshot is known.
     pub fn are_known(&self, id: PartitionId) -> bool {
         self.logs.borrow().contains_key(&id)
     }
 
-    /// It is not known any more how much log there is.
+    /// Forgets that size.
     pub fn forget(&self, id: PartitionId) {
         self.logs.borrow_mut().remove(&id);
     }
 
-    /// Whether restores read more log than content, or what was split long ago.
+    /// Whether restores read more log than content, or depend on an old parent.
     fn are_old(&self, id: PartitionId, content_bytes: u64, wall_ns: u64) -> bool {
         let legs = self.logs.borrow().get(&id).copied().unwrap_or_default();
         let is_late = |until: Timestamp| until.0 + HALF_BASE_AFTER.as_nanos() as u64 <= wall_ns;
@@ -89,33 +89,34 @@ impl Bases {
     }
 }
 
-/// Which seconds before a base of what a core holds cannot be restored.
+/// The gap before a snapshot of the local replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lost {
     /// None.
     Nothing,
-    /// All, if the archive still has nothing of the partition. Otherwise others are sending it, and no base is made.
+    /// All earlier time, if nothing of the partition is archived yet. Otherwise another replica is uploading it, and no
+    /// snapshot is taken.
     All,
-    /// Those that the archive lacks.
+    /// The time range that the archive lacks.
     Missing,
-    /// Those since a time.
+    /// Everything since this time.
     Since(Timestamp),
 }
 
-/// What a base is made of.
+/// The source of a snapshot.
 enum Source {
     Archive,
-    /// What a core holds.
+    /// The local replica.
     Here(Lost),
 }
 
 /// Why content was not stored or compared.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum Unmade {
-    /// The store takes too long.
+    /// The upload timed out.
     #[error("the archive is missing writes made before that time")]
     Unsent,
-    /// The content cannot be kept while it is read.
+    /// The content cannot be pinned for reading.
     #[error(transparent)]
     Pinned(#[from] TooManyFrozen),
     /// The content cannot be read.
@@ -132,7 +133,7 @@ impl From<ObjectError> for Unmade {
     }
 }
 
-/// What a partition held at a moment, an item at a time.
+/// An iterator over a partition's pinned content.
 pub(crate) struct Content<D: Disk, R: Runtime> {
     pinned: Pinned<D, R>,
     /// Where the next page begins, if there is one.
@@ -163,7 +164,7 @@ impl<D: Disk, R: Runtime> Content<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
-    /// Has a base of a partition made, unless that is being done.
+    /// Starts a snapshot of a partition, unless one is in progress.
     fn begin_base(self: &Rc<Self>, id: PartitionId, generation: Generation, source: Source) {
         if !self.bases.under_way.borrow_mut().insert(id) {
             return;
@@ -186,7 +187,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }));
     }
 
-    /// Has a base made of the archive if the last one has become old.
+    /// Starts a snapshot from the archive if the last one is stale.
     pub(crate) fn renew_base(self: &Rc<Self>, id: PartitionId, generation: Generation) {
         let is_old = self.bases.are_old(id, self.engine.counts(id).bytes, self.runtime.wall_ns());
         if is_old && self.led(id, generation).is_some() {
@@ -194,12 +195,12 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }
     }
 
-    /// Has a base made of what a partition holds here, if it is led here.
+    /// Starts a snapshot of the local replica, if it is the leader.
     pub(crate) fn begin_anew(self: &Rc<Self>, id: PartitionId, generation: Generation, lost: Lost) {
         self.begin_base(id, generation, Source::Here(lost));
     }
 
-    /// Makes a base of the archive; of what is here, if the archive has lost something.
+    /// Builds a snapshot from the archive, or from the local replica if the archive has lost objects.
     async fn extend(&self, id: PartitionId, generation: Generation) -> Result<(), Unmade> {
         let Some(partition) = self.led(id, generation) else { return Ok(()) };
         let wanted = self.wanted(partition.row(), Until::End);
@@ -232,7 +233,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         Ok(())
     }
 
-    /// Stores what a partition holds here; yields its last entry. The archive cannot give back what came behind `lost_from`.
+    /// Uploads the local replica's content and returns its last entry. Records a gap from `lost_from` on.
     pub(crate) async fn store_content(
         &self,
         partition: &Partition<D, R>,
@@ -249,7 +250,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         while let Some((key, image)) = content.next(self).await? {
             base.add(&key, &image).await?;
         }
-        // Before the base is there: whoever ends between the two leaves no gap that nobody knows of.
+        // Store the gap before the snapshot, so that a crash in between leaves no unrecorded gap.
         if let Some(from) = lost_from.filter(|from| *from < time) {
             let gap = GapName { from, to: time, partition: row.id };
             self.put(gap.in_folder(folder), Bytes::new()).await?;

@@ -1,4 +1,4 @@
-//! The archive as a referee between copies of a partition.
+//! The archive as a tie-breaker between a partition's replicas.
 
 use crate::archiver::Archiver;
 use crate::base::Shelf;
@@ -14,7 +14,7 @@ use evenkeel_partition::{Answer, Referee};
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
-/// Knows from the archive what copies must hold.
+/// Derives the expected replica content from the archive.
 pub struct ArchiveReferee<D: Disk, R: Runtime> {
     courier: Courier,
     archiver: RefCell<Weak<Archiver<D, R>>>,
@@ -26,7 +26,7 @@ impl<D: Disk, R: Runtime> ArchiveReferee<D, R> {
         Rc::new(ArchiveReferee { courier, archiver: RefCell::new(Weak::new()) })
     }
 
-    /// Tells it who sends the log of the shard, as soon as there is one.
+    /// Attaches the shard's archiver once it exists.
     pub fn meet(&self, archiver: &Rc<Archiver<D, R>>) {
         self.archiver.replace(Rc::downgrade(archiver));
     }

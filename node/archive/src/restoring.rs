@@ -1,7 +1,7 @@
-//! Partitions that begin with content from an archive.
+//! Restores partitions from an archive.
 //!
-//! An order is given again and again until the member is there, or it has failed. So a core that hears nothing more gives
-//! up: the table may be gone.
+//! The command is repeated until the member exists or the restore has failed. A core that stops receiving it gives up,
+//! since the table may have been deleted.
 
 use crate::archiver::{Archiver, Unfinished};
 use crate::form::{Base, Item};
@@ -22,19 +22,19 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Partitions that are being loaded, and those of which nobody has asked since they were.
+/// Loads in progress, and finished ones whose result has not been polled.
 #[derive(Default)]
 pub(crate) struct Loads(RefCell<BTreeMap<PartitionId, Rc<Load>>>);
 
-/// One of them.
+/// The load of one partition.
 #[derive(Default)]
 struct Load {
-    /// When it was last ordered.
+    /// When the command was last received.
     ordered_ns: Cell<u64>,
-    /// How much there is to read, about, and how much was taken in.
+    /// Estimated total bytes, and bytes loaded.
     bytes: Cell<u64>,
     bytes_done: Cell<u64>,
-    /// Why the last attempt has failed, until the next one goes on.
+    /// The last attempt's error, until the next one makes progress.
     waits_for: RefCell<Option<String>>,
     ended: RefCell<Option<Result<(), Unloaded>>>,
 }
@@ -42,22 +42,22 @@ struct Load {
 /// Why a partition was not loaded.
 #[derive(Clone, Debug, thiserror::Error)]
 enum Unloaded {
-    /// The order makes no sense.
+    /// The command is invalid.
     #[error("the partition's row is malformed: {0}")]
     Row(String),
-    /// The archive does not give the content.
+    /// The content cannot be rebuilt.
     #[error(transparent)]
     Archive(#[from] RebuildError),
-    /// The archive begins later. What was before that does not come any more.
+    /// The target is before the start of the archive. This is permanent.
     #[error(transparent)]
     Early(Lacking),
     /// No chain of objects leads to the content.
     #[error(transparent)]
     Broken(RebuildError),
-    /// The partition cannot be made here.
+    /// The partition cannot be created on this shard.
     #[error(transparent)]
     Here(#[from] CreateError),
-    /// Nobody has ordered it for a while.
+    /// The command has not been repeated recently.
     #[error("the control plane stopped requesting this partition's restore")]
     Unwanted,
 }
@@ -98,8 +98,8 @@ impl Unloaded {
     }
 }
 
-/// Whether a row goes into a partition that begins with this content. What others have heard of by then, and what waited for
-/// something, belongs to the former partition.
+/// Whether a row is restored. System rows, such as feed progress and pending work, belong to the source partition and
+/// are skipped.
 fn takes(key: &[u8]) -> bool {
     aside::is_item(key) || aside::local_index_of(key).is_some()
 }
@@ -109,8 +109,8 @@ fn read_row(stored: &[u8]) -> Result<PartitionRow, Unloaded> {
 }
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
-    /// Makes a founder of a new group, with content from the archive. It begins to do so, and is done when the order
-    /// is repeated and the member is there.
+    /// Starts creating an initial member of a new group from archived content. A repeated call succeeds once the member
+    /// exists.
     ///
     /// # Errors
     /// See [`Unfinished`].
@@ -135,7 +135,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             let (this, load, row, source) = (Rc::clone(self), Rc::clone(load), row.to_vec(), *source);
             self.spawn(async move {
                 match this.load(&row, &partition, &source, &load).await {
-                    // If it is ordered again after all, it begins anew.
+                    // A later command starts over.
                     Err(Unloaded::Unwanted) => drop(this.loads.0.borrow_mut().remove(&id)),
                     ended => drop(load.ended.replace(Some(ended))),
                 }
@@ -188,7 +188,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
 
     async fn load_once(&self, row: &[u8], wanted: &Wanted, load: &Load) -> Result<(), Unloaded> {
         let plan = match self.courier.plan(wanted.clone()).await {
-            // Without an object that was found spoilt it may only seem so.
+            // Excluding a corrupt object can make the archive seem to start later.
             Err(RebuildError::Lacking(lacking @ Lacking::Earlier { from: Some(_), .. }))
                 if wanted.without.is_empty() =>
             {
@@ -218,7 +218,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 } else if let Some(reading) = items.take()
                     && let Err(error) = ended(reading.end().await, &plan)
                 {
-                    // Only then it is known that there are no more items. Otherwise this must never say so.
+                    // Only a successful rebuild may signal the end of the items.
                     fault.replace(Some(error));
                     is_faulty.notify_one();
                     pending::<()>().await;
@@ -236,12 +236,12 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     async fn base_bytes(&self, plan: &Plan) -> Result<u64, RebuildError> {
         let Some((folder, name)) = plan.base else { return Ok(0) };
         let manifest = self.courier.get(name.in_folder(folder)).await?;
-        // Whoever rebuilds the content will say what is wrong with it.
+        // The rebuild reports a bad manifest.
         Ok(Base::open(&name, folder, &manifest).map_or(0, |base| base.bytes))
     }
 }
 
-/// Whether a rebuild gave what the plan said.
+/// Checks that a rebuild matches its plan.
 fn ended(rebuilt: Result<Rebuilt, RebuildError>, plan: &Plan) -> Result<(), RebuildError> {
     let Rebuilt { at, time, .. } = rebuilt?;
     if at.slot <= plan.end.slot && time <= plan.time {

@@ -1,31 +1,31 @@
-//! Large pieces of memory that serve again. Fresh memory from the kernel costs more than all else that is done with a
-//! record, and the allocator gives large pieces back to it.
+//! A pool of large buffers. The allocator returns large blocks to the kernel, and fresh kernel memory costs more than
+//! all other processing of a record.
 
-/// The allocator keeps smaller pieces itself.
+/// The allocator caches smaller buffers itself.
 const ROOM_BYTES_MIN: usize = 64 * 1024;
 
-/// Empty pieces of memory.
+/// A pool of empty buffers.
 pub struct Rooms {
     /// The smallest one first.
     spare: Vec<Vec<u8>>,
-    /// How much more may be kept.
+    /// Remaining pool capacity.
     free_bytes: usize,
 }
 
 impl Rooms {
-    /// Keeps up to so many bytes.
+    /// A pool of at most `bytes_max`.
     pub fn new(bytes_max: usize) -> Rooms {
         Rooms { spare: Vec::new(), free_bytes: bytes_max }
     }
 
-    /// The largest piece, if these bytes are many and it holds them.
+    /// Takes the largest buffer, if the request is large and fits in it.
     pub fn take(&mut self, bytes: usize) -> Option<Vec<u8>> {
         let room = self.spare.pop_if(|room| (ROOM_BYTES_MIN..=room.capacity()).contains(&bytes))?;
         self.free_bytes += room.capacity();
         Some(room)
     }
 
-    /// Keeps a piece if it is large, and fits.
+    /// Pools a buffer if it is large and the pool has space.
     pub fn keep(&mut self, mut room: Vec<u8>) {
         if (ROOM_BYTES_MIN..=self.free_bytes).contains(&room.capacity()) {
             room.clear();

@@ -1,4 +1,4 @@
-//! The end of the way from cores that speaks to the object store. It runs on a thread of its own.
+//! The store side of the object store proxy. It runs on its own thread.
 
 use crate::base::{BaseWriter, Shelf};
 use crate::courier::{Answer, Request, Shared};
@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
-/// The store's end of the way.
+/// The store side of the proxy.
 #[derive(Debug)]
 pub struct Runner {
     cluster: ClusterId,
@@ -39,7 +39,7 @@ impl Runner {
         Runner { cluster, limits, requests, shared }
     }
 
-    /// Does what couriers ask for, until all of them are gone or one has closed the way. `scratch` is emptied first.
+    /// Serves requests until all handles are dropped or one closes the proxy. Clears `scratch` first.
     pub async fn run<O: Objects, S: Objects, R: Runtime>(self, store: O, scratch: S, runtime: R) {
         let Runner { cluster, limits, mut requests, shared } = self;
         let health = Arc::clone(&shared.health);
@@ -82,21 +82,21 @@ async fn empty(store: &impl Objects) -> Result<(), ObjectError> {
     }
 }
 
-/// What serves requests.
+/// The request handler.
 struct Desk<O, S, R> {
     retention: Mutex<Retention>,
-    /// The mistakes that are made with the archive.
+    /// The enabled mutants.
     errs: Box<dyn Fn(Mistake) -> bool>,
     store: Patient<O, R>,
     scratch: S,
     runtime: R,
     rebuilds: Semaphore,
     rebuild_bytes_max: usize,
-    /// How many rebuilds have begun: each has a folder of its own for what does not fit into memory.
+    /// Rebuilds started so far. Each has its own spill folder.
     rebuilt: Cell<u64>,
 }
 
-/// Whoever has asked may be gone.
+/// Replies; the caller may be gone.
 fn tell<T, E>(answer: Answer<T, E>, result: Result<T, E>) {
     let _ = answer.send(result);
 }
@@ -153,7 +153,7 @@ impl<O: Objects, S: Objects, R: Runtime> Desk<O, S, R> {
         rebuilt
     }
 
-    /// Rebuilds what is wanted for its sum only. It begins anew if an object turns out spoilt on the way.
+    /// Rebuilds the target for its hash only. Restarts if an object turns out to be corrupt.
     async fn hash(&self, mut wanted: Wanted) -> Result<Rebuilt, RebuildError> {
         loop {
             let rebuilt = self.rebuild(&wanted, async |_| ControlFlow::Continue(())).await;
@@ -168,7 +168,7 @@ impl<O: Objects, S: Objects, R: Runtime> Desk<O, S, R> {
         let found = self.plan(&wanted).await?;
         let generation = self.generation(&found, wanted.folder).await?;
         let (folder, end) = (wanted.folder, found.end);
-        // The archive may grow meanwhile, and a base is as of one slot.
+        // Fix the snapshot's slot, since the archive may grow meanwhile.
         let mut wanted = Wanted { until: Until::Slot(end.slot), ..wanted };
         loop {
             let put = async |name: String, object| self.store.put(&name, object).await;
@@ -197,7 +197,7 @@ impl<O: Objects, S: Objects, R: Runtime> Desk<O, S, R> {
         }
     }
 
-    /// The generation of a partition, as one of its objects says.
+    /// Reads a partition's generation from one of its objects.
     async fn generation(&self, found: &Plan, folder: Folder) -> Result<Generation, RebuildError> {
         let base = found.base.iter().map(|(of, base)| (*of, base.in_folder(*of)));
         let logs = found.legs.iter().rev().map(|(of, log)| (*of, log.in_folder(*of)));
@@ -217,7 +217,7 @@ impl<O: Objects, S: Objects, R: Runtime> Desk<O, S, R> {
     }
 }
 
-/// A folder of a store, as a store of its own.
+/// A store scoped to one folder.
 #[derive(Clone)]
 struct Corner<S> {
     store: S,

@@ -1,7 +1,7 @@
-//! Reads the log of a core on, and sees to it that the archive gets what is due.
+//! Tails a core's WAL and uploads the entries that are due.
 //!
-//! For each stretch of entries it finds out how far the archive goes, and sends what is behind that. What that is tells the
-//! store itself, unless this archiver has just seen or sent it.
+//! For each run of entries it determines where the archive ends and uploads the rest. It queries the store for that,
+//! unless this archiver has just seen or uploaded the end.
 
 use crate::archiver::Archiver;
 use crate::counts::add;
@@ -23,50 +23,50 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// When a partition is seen to at once: its entries hold more than this part of the log. A quarter is held at most. Copies
-/// leave it to their leader for longer.
+/// A partition is uploaded immediately once it retains more than 1/N of the WAL. At most a quarter can be retained.
+/// Followers wait longer, so that the leader goes first.
 const LATE_PART: u64 = 8;
-/// The same for copies.
+/// The same for followers.
 const LATE_COPY_PART: u64 = 5;
 /// Store failures that last for this many milliseconds count as an outage.
 const OUTAGE_MS_MIN: u64 = 2000;
 
-/// How far the log was read, and how the store has done since.
+/// WAL read position and object store health.
 pub(crate) struct Reader {
     log_bytes_max: u64,
     /// Everything before this frame was read.
     upto: Cell<u64>,
-    /// The log stays from here on.
+    /// The WAL is retained from this frame on.
     held_from: Cell<u64>,
-    /// When the store failed for the last time.
+    /// When the store last failed.
     failed_ns: Cell<Option<u64>>,
-    /// It has not done anything since.
+    /// Whether no request has succeeded since.
     is_away: Cell<bool>,
-    /// When the oldest entry was read that the archive may lack.
+    /// When the oldest possibly unarchived entry was read.
     waits_since_ns: Cell<Option<u64>>,
 }
 
-/// What cannot wait for its time.
+/// Reasons to upload early.
 struct Urgent {
     /// Partitions whose records take too much memory.
     longest: BTreeSet<PartitionId>,
-    /// Much of the log is held.
+    /// Much of the WAL is being retained.
     is_log_long: bool,
 }
 
-/// What is to be done about a stretch.
+/// The next action for a run.
 pub(crate) enum Settled {
     /// Nothing: the archive has all of it.
     Stored,
-    /// Nothing yet: others have sent up to this place what they should have by now.
+    /// Nothing yet: other replicas are on schedule and have uploaded up to this position.
     Enough(Position),
-    /// Nothing yet: others are to send it.
+    /// Nothing yet: another replica should upload it.
     Others,
-    /// What comes behind this place has to be read from the log again.
+    /// Entries after this position must be reread from the WAL.
     InLog(Position),
     /// The archive has a gap before it.
     Apart,
-    /// There is no archive of the partition, and it does not begin here.
+    /// The partition is not archived, and this run is not its start.
     Unheard,
 }
 
@@ -76,12 +76,12 @@ pub(crate) enum Reach {
     Upto(Position, Timestamp),
     /// Nowhere.
     Nothing,
-    /// There is nothing of the partition from which it was split.
+    /// Nothing of its parent is archived.
     Unknown,
 }
 
 impl Reader {
-    /// Of a log that may become so long.
+    /// A reader for a WAL of this maximum size.
     pub fn new(log_bytes_max: u64) -> Reader {
         let (upto, held_from, failed_ns, is_away, waits_since_ns) = Default::default();
         Reader { log_bytes_max, upto, held_from, failed_ns, is_away, waits_since_ns }
@@ -94,7 +94,7 @@ impl Reader {
 }
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
-    /// Whether the log has something new, or what is there is due. It costs nothing on an idle core.
+    /// Whether there are new WAL records or due uploads. Free on an idle core.
     pub(crate) fn has_something_to_do(&self) -> bool {
         let now_ns = self.runtime.now_ns();
         let is_due = |stretch: &Stretch| stretch.due_ns <= now_ns || self.has_gone_on(stretch);
@@ -108,14 +108,14 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         (self.engine.generation(id) == Some(generation)).then(|| self.engine.applied(id))
     }
 
-    /// Whether entries were chosen after they were read. If nobody writes behind them, no record will say so.
+    /// Whether entries were chosen after they were read. Without later writes, no record shows that.
     fn has_gone_on(&self, stretch: &Stretch) -> bool {
         let applied = || self.applied(stretch.partition, stretch.generation);
         let is_news = |at: Position| stretch.upto() < at.slot && stretch.position(at.slot) == Some(at);
         stretch.is_waiting() && applied().is_some_and(is_news)
     }
 
-    /// Reads the log up to its end, and has the archive get what is due.
+    /// Reads the WAL to its end and uploads what is due.
     pub(crate) async fn look(self: &Rc<Self>) {
         let mut has_more = true;
         while has_more {
@@ -128,21 +128,21 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             self.hold();
             if self.is_full() {
                 if self.reader.is_away.get() {
-                    // The rest stays in the log, which is the longer queue.
+                    // The rest stays queued in the WAL, which has more space.
                     return;
                 }
-                // What is left waits for others.
+                // The remaining runs are waiting for other replicas.
                 self.log.borrow_mut().shed(self.settings.kept_bytes / 2);
             }
         }
     }
 
-    /// Whether the records that are to be sent take all the memory that they may.
+    /// Whether the upload buffer is full.
     pub(crate) fn is_full(&self) -> bool {
         self.log.borrow().record_bytes() > self.settings.kept_bytes
     }
 
-    /// Reads a part of the log; returns whether there is more.
+    /// Reads part of the WAL; returns whether there is more.
     pub(crate) async fn read(&self) -> bool {
         let from = self.reader.upto();
         if from >= self.engine.next_frame() {
@@ -164,7 +164,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         from < upto && upto < self.engine.next_frame()
     }
 
-    /// Has the log stay from the first entry on that the archive may lack.
+    /// Retains the WAL from the first possibly unarchived entry.
     fn hold(&self) {
         let read_upto = self.reader.upto();
         let first = self.log.borrow().stretches().filter_map(Stretch::frame).min();
@@ -174,20 +174,19 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         self.engine.hold_log(if errs { read_upto } else { held_from });
     }
 
-    /// Notes since when entries wait. While they are being sent, the log does not tell.
+    /// Records since when entries have been waiting. The collector does not show those being uploaded.
     fn note_waiting(&self) {
         let log = self.log.borrow();
         let waits = log.stretches().filter(|stretch| stretch.has_entries());
         self.reader.waits_since_ns.set(waits.map(|stretch| stretch.since_ns).min());
     }
 
-    /// About how much of the log the archive may lack.
+    /// Estimated WAL bytes not yet archived.
     pub(crate) fn unsent_bytes(&self) -> u64 {
         self.engine.log_bytes_from(self.reader.held_from.get())
     }
 
-    /// What was written before this time, in milliseconds since the Unix epoch, is in the archive or will be in moments;
-    /// 0 if that is not known yet.
+    /// The Unix time in milliseconds before which all writes are archived or can be at once; 0 if not known yet.
     pub(crate) fn sent_ms(&self) -> u64 {
         if self.reader.upto() == 0 {
             return 0;
@@ -197,7 +196,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         let failing_since_ms = self.courier.failing().map(|(since_ms, _)| since_ms);
         let outage_since_ms = failing_since_ms.filter(|since_ms| since_ms + OUTAGE_MS_MIN <= now_ms);
         if !self.reader.is_away.get() && outage_since_ms.is_none() {
-            // What waits only for its turn is sent as soon as somebody wants it.
+            // Entries that are merely not due yet are uploaded on demand.
             return now_ms;
         }
         let since_ns = self.reader.waits_since_ns.get().unwrap_or(now_ns);
@@ -205,7 +204,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         unsent_since_ms.min(failing_since_ms.unwrap_or(now_ms))
     }
 
-    /// What has to be seen to before its time.
+    /// What must be uploaded early.
     fn urgent(&self) -> Urgent {
         let log = self.log.borrow();
         let longest =
@@ -227,16 +226,16 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         {
             return true;
         }
-        // After a store was away, all copies have the same to send. The leader comes first.
+        // After an outage all replicas have the same backlog. The leader goes first.
         let failed_ns = self.reader.failed_ns.get().filter(|_| !is_at_hand);
         now_ns >= stretch.due_ns
             && failed_ns.is_none_or(|failed_ns| now_ns >= failed_ns + 2 * self.every_ns())
     }
 
-    /// Sees to everything that is due.
+    /// Processes all due runs.
     async fn settle(self: &Rc<Self>) {
         let mut in_log = Vec::new();
-        // Halves need the end of the partition that was split.
+        // Children need the end of their parent first.
         for is_over in [true, false] {
             let urgent = self.urgent();
             let due = self.log.borrow_mut().take_due(is_over, |stretch| self.is_due(stretch, &urgent));
@@ -257,7 +256,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         self.wishes.tell();
     }
 
-    /// Goes on according to what was found out about a stretch.
+    /// Acts on the result for a run.
     pub(crate) fn conclude(self: &Rc<Self>, mut stretch: Stretch, settled: Result<Settled, RebuildError>) {
         let (id, generation) = (stretch.partition, stretch.generation);
         self.shard.health().record(Job::Archive, id, &settled);
@@ -275,27 +274,27 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 stretch.pass_mark(archived);
                 self.see_again(stretch, self.every_ns());
             }
-            // Cores do not look at the same time.
+            // Cores poll at different times.
             Ok(Settled::Others) => self.see_again(stretch, self.every_ns() + 2 * self.pause_ns()),
-            // This is how archives begin, so nobody is waited for.
+            // Every archive starts this way, so do not wait for other replicas.
             Ok(Settled::Unheard) => self.stands_apart(stretch, true),
-            // If it was to be read from the log, it is gone there.
+            // Entries that had to be reread are no longer in the WAL.
             Ok(Settled::Apart | Settled::InLog(_)) => self.stands_apart(stretch, false),
             Err(error) => {
                 self.failed(&error);
-                // Nobody could send what is missing either.
+                // Other replicas could not upload the missing entries either.
                 stretch.apart_since_ns = None;
                 self.see_again(stretch, self.pause_ns());
             }
         }
     }
 
-    /// The store has done something.
+    /// Records a successful store request.
     pub(crate) fn succeeded(&self) {
         self.reader.is_away.set(false);
     }
 
-    /// Takes note of an error of the store.
+    /// Records a store error.
     pub(crate) fn failed(&self, error: &RebuildError) {
         add(&self.counts.failures, 1);
         if let RebuildError::Store(_) = error {
@@ -313,12 +312,12 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         self.log.borrow_mut().give_back(stretch);
     }
 
-    /// The archive lacks what leads to a stretch. Other members may have that, and send it in a while. If nobody does, the
-    /// leader begins anew with what it holds.
+    /// Handles a gap before a run. Other members may still upload the missing entries. If none does, the leader
+    /// restarts the archive from its own content.
     fn stands_apart(self: &Rc<Self>, mut stretch: Stretch, is_first: bool) {
         let (now_ns, every_ns) = (self.runtime.now_ns(), self.every_ns());
         let since_ns = *stretch.apart_since_ns.get_or_insert(now_ns);
-        // Copies that leave it to their leader for as long as they should need less than this.
+        // Longer than followers wait for their leader before uploading.
         let is_late = now_ns >= since_ns + 3 * every_ns + 8 * self.pause_ns();
         let (id, generation) = (stretch.partition, stretch.generation);
         if self.led(id, generation).is_some() {
@@ -326,7 +325,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 self.begin_anew(id, generation, if is_late { Lost::Missing } else { Lost::All });
             }
         } else if is_late {
-            // The leader sees to it.
+            // The leader handles it.
             self.log.borrow_mut().forget(id);
             return self.log.borrow_mut().pass(stretch);
         }
@@ -336,7 +335,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     async fn settle_one(&self, stretch: &mut Stretch) -> Result<Settled, RebuildError> {
         let id = stretch.partition;
         stretch.table = stretch.table.or_else(|| self.about(id, stretch.generation).table);
-        // A copy that is gone, of a table that nothing here names any more: the others have what it had.
+        // A dropped replica whose table is unknown here: the other replicas have its entries.
         let Some(table) = stretch.table else { return Ok(Settled::Stored) };
         let folder = self.folder(table, id);
         if let Some(parent) = stretch.parent {
@@ -346,11 +345,11 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         if stretch.is_over || stretch.is_at_hand() || self.led(id, stretch.generation).is_some() {
             stretch.unmark();
         } else if !stretch.is_marked() {
-            // The leader sends it. A while later it should have sent what is here now.
+            // The leader uploads it. Check later that it has got this far.
             stretch.mark(self.reader.upto(), self.runtime.now_ns());
             return Ok(Settled::Others);
         }
-        // Whoever sends must know how much log there is behind the last base.
+        // The uploader must know the log size since the last snapshot.
         let is_enough = !stretch.is_at_hand() || self.bases.are_known(id);
         let known = self.log.borrow().known(id).filter(|_| is_enough);
         if let Some(known) = known {
@@ -374,7 +373,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }
     }
 
-    /// Sends what a stretch has behind a place up to which the archive goes, if that is at hand.
+    /// Uploads a run's entries after the archived position, if they are buffered.
     pub(crate) async fn go_on(
         &self,
         stretch: &Stretch,
@@ -391,7 +390,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         Ok(Settled::Stored)
     }
 
-    /// Up to where others have sent what comes behind a place.
+    /// How far other replicas have uploaded past a position.
     async fn sent_behind(&self, folder: Folder, behind: Position) -> Result<Position, ObjectError> {
         let listed = self.courier.list(folder.logs(), LogName::behind(folder, behind.slot)).await?;
         self.succeeded();
@@ -419,7 +418,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 Err(error) => return Err(error),
             };
             until = match lacking {
-                // There are later entries. Whoever has those between may close the gap.
+                // Later entries exist. A replica with the missing ones may close the gap.
                 Lacking::Entries { from, .. } if until == Until::End => Until::Slot(Slot(from.0 - 1)),
                 Lacking::NotYet { upto, .. } if until == Until::End => Until::Slot(upto),
                 Lacking::Earlier { partition, .. } if partition == folder.partition => {
@@ -430,7 +429,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }
     }
 
-    /// Sends entries behind a place, in as many objects as they need.
+    /// Uploads the entries after a position, in as many objects as needed.
     async fn send(
         &self,
         folder: Folder,
@@ -461,7 +460,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     }
 }
 
-/// How long the first records are that go into one object. It is one at least.
+/// The length of the leading records that fit in one object; at least one record.
 fn first_records(records: &[u8]) -> usize {
     let mut bytes = 0;
     while bytes < records.len() {
@@ -474,7 +473,7 @@ fn first_records(records: &[u8]) -> usize {
     bytes
 }
 
-/// The place of the first record, and the others.
+/// The first record's position, and the remaining records.
 fn behind_first(records: &[u8]) -> (Position, &[u8]) {
     let (first, taken) = read_record(records).expect("these records were written here");
     (Position { slot: first.header.slot, checksum: first.checksum }, &records[taken..])

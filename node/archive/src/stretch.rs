@@ -1,9 +1,9 @@
-//! Consecutive entries of one partition in the log of a core, which the archive may lack.
+//! A run of one partition's consecutive WAL entries that may not be archived yet.
 //!
 //! ```text
 //!  before │ first …………………… chosen │ tail
-//!         │  what the archive gets    │  accepted, may still lose its slot
-//!                  └──── records at hand ────┘   the rest can be read from the log again
+//!         │  to be archived           │  accepted, may still lose its slot
+//!                  └──── buffered records ───┘   the rest can be reread from the WAL
 //! ```
 
 use crate::form::add_record;
@@ -19,15 +19,15 @@ struct Waiting {
     at: Position,
     /// The frame of its newest record.
     frame: u64,
-    /// How long its record is among those at hand; 0 if it is not.
+    /// The length of its buffered record; 0 if not buffered.
     bytes: usize,
 }
 
-/// What was chosen at some time. Others should have sent it a while later.
+/// The chosen position at some time, which other replicas should have uploaded soon after.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     slot: Slot,
-    /// From this frame on the log has what comes behind it.
+    /// Later entries start at this WAL frame.
     frame: u64,
     since_ns: u64,
 }
@@ -37,53 +37,53 @@ struct Mark {
 pub struct Stretch {
     /// Which partition.
     pub partition: PartitionId,
-    /// Its life.
+    /// Its generation.
     pub generation: Generation,
     /// Its table, if that is known.
     pub table: Option<TableId>,
-    /// The partition whose split it begins with, until the archive knows of that.
+    /// The parent whose split starts this run, until the archive records it.
     pub parent: Option<PartitionId>,
-    /// Nothing will follow.
+    /// Whether the run is closed.
     pub is_over: bool,
     /// When the first of these entries was read.
     pub since_ns: u64,
-    /// When it is to be seen to.
+    /// When it is due.
     pub due_ns: u64,
-    /// Not before, however urgent it is.
+    /// The earliest time to process it, even if urgent.
     pub rests_until_ns: u64,
-    /// Since when the archive is known to lack what leads here.
+    /// Since when a gap before this run has been known.
     pub apart_since_ns: Option<u64>,
-    /// The entry before the first one; nothing if the log does not show it.
+    /// The preceding entry; `None` if it is not in the WAL.
     before: Option<Position>,
     first: Slot,
     /// The last entry that is known to be chosen, if any of these is.
     chosen: Option<Position>,
-    /// From this frame on the log has the chosen entries.
+    /// The chosen entries start at this WAL frame.
     frame: u64,
     mark: Option<Mark>,
     tail: VecDeque<Waiting>,
-    /// Records of the last entries, chosen ones first, in the form of the archive.
+    /// Buffered records of the latest entries in archive format, chosen ones first.
     records: Vec<u8>,
     chosen_bytes: usize,
     /// The slot before the first of these records.
     kept_behind: Slot,
 }
 
-/// What a stretch has behind a place.
+/// A run's entries after a position.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Behind<'a> {
     /// No chosen entry.
     Nothing,
     /// These records.
     Records(&'a [u8]),
-    /// Entries whose records are in the log only.
+    /// Entries whose records are only in the WAL.
     InLog,
-    /// Entries, but there are others between, or they do not continue what is at the place.
+    /// Entries that are separated from the position by a gap, or diverge from it.
     Apart,
 }
 
 impl Stretch {
-    /// A stretch without entries, behind a place or, if that is unknown, before a slot.
+    /// An empty run after a position or, if that is unknown, before a slot.
     pub fn new(
         (partition, generation): (PartitionId, Generation),
         table: Option<TableId>,
@@ -118,7 +118,7 @@ impl Stretch {
         self.chosen.map_or(Slot(self.first.0 - 1), |chosen| chosen.slot)
     }
 
-    /// The last place that is known to be chosen, if it is known at all.
+    /// The last position known to be chosen, if any.
     pub fn place(&self) -> Option<Position> {
         self.chosen.or(self.before)
     }
@@ -133,7 +133,7 @@ impl Stretch {
         !self.tail.is_empty()
     }
 
-    /// Whether the records of all chosen entries are at hand.
+    /// Whether all chosen entries are buffered.
     pub fn is_at_hand(&self) -> bool {
         self.kept_behind < self.first
     }
@@ -143,14 +143,14 @@ impl Stretch {
         self.has_entries() || self.parent.is_some()
     }
 
-    /// From which frame on the log must stay.
+    /// The first WAL frame to retain.
     pub fn frame(&self) -> Option<u64> {
         let tail = self.tail_frame();
         let own = self.has_work().then_some(self.frame);
         own.into_iter().chain(tail).min()
     }
 
-    /// The first frame with an entry that is not known to be chosen. The first of these may have been written once more.
+    /// The first frame with an entry not known to be chosen. The first such entry may have been rewritten later.
     fn tail_frame(&self) -> Option<u64> {
         self.tail.iter().map(|waiting| waiting.frame).min()
     }
@@ -160,7 +160,7 @@ impl Stretch {
         self.records.len()
     }
 
-    /// Moves its records into a spare piece of memory, if one more would not fit where they are.
+    /// Moves the records to a pooled buffer if the next one would not fit.
     pub fn make_room(&mut self, record: &RecordView<'_>, rooms: &mut Rooms) {
         let bytes = self.records.len() + record_bytes(record.payload.len());
         if bytes > self.records.capacity()
@@ -171,7 +171,7 @@ impl Stretch {
         }
     }
 
-    /// The entry at a slot, if it is the last one before these, the last chosen one or behind that.
+    /// The position at a slot, if it is the one before the run, the last chosen one, or later.
     pub fn position(&self, slot: Slot) -> Option<Position> {
         match slot.0.checked_sub(self.upto().0) {
             Some(0) => self.place(),
@@ -180,12 +180,12 @@ impl Stretch {
         }
     }
 
-    /// Takes in an entry that is here already, or continues one that is here; returns whether it does. It drops the entry
-    /// whose slot it takes, and all behind that. `keeps`: its record is to be at hand.
+    /// Accepts an entry that repeats or continues one in the run, and returns whether it does. Replaces the entries
+    /// from its slot on. Buffers its record if `keeps`.
     pub fn take(&mut self, frame: u64, record: &RecordView<'_>, keeps: bool) -> bool {
         let at = Position { slot: record.header.slot, checksum: record.checksum };
         if at.slot <= self.upto() {
-            // It was written once more, or had lost its slot before.
+            // It was rewritten, or had already lost its slot.
             return true;
         }
         let index = (at.slot.0 - self.upto().0 - 1) as usize;
@@ -204,7 +204,7 @@ impl Stretch {
         true
     }
 
-    /// Adds an entry behind all others.
+    /// Appends an entry.
     pub fn push(&mut self, frame: u64, record: &RecordView<'_>, keeps: bool) {
         let at = Position { slot: record.header.slot, checksum: record.checksum };
         let before = self.records.len();
@@ -232,7 +232,7 @@ impl Stretch {
         }
     }
 
-    /// Everything up to a slot is chosen.
+    /// Marks everything up to a slot as chosen.
     pub fn choose(&mut self, slot: Slot, now_ns: u64) {
         while let Some(next) = self.tail.front().copied().filter(|next| next.at.slot <= slot) {
             self.tail.pop_front();
@@ -245,7 +245,7 @@ impl Stretch {
         }
     }
 
-    /// Gives the memory of its records back. They can be read again.
+    /// Drops the buffered records. They can be reread from the WAL.
     pub fn forget(&mut self) {
         if self.records.capacity() > 0 {
             self.records = Vec::new();
@@ -255,28 +255,28 @@ impl Stretch {
         self.kept_behind = self.tail.back().map_or(self.upto(), |last| last.at.slot);
     }
 
-    /// Notes what is chosen now. The log was read up to a frame.
+    /// Sets the chosen position as the expected upload progress. The WAL was read up to frame `read_upto`.
     pub fn mark(&mut self, read_upto: u64, now_ns: u64) {
         let frame = self.tail_frame().unwrap_or(read_upto);
         self.mark = Some(Mark { slot: self.upto(), frame, since_ns: now_ns });
     }
 
-    /// All that is chosen must be in the archive, however new it is.
+    /// Clears the expectation: even the newest chosen entries must be archived.
     pub fn unmark(&mut self) {
         self.mark = None;
     }
 
-    /// Whether the archive should be held against what was noted.
+    /// Whether there is an expected position to check the archive against.
     pub fn is_marked(&self) -> bool {
         self.mark.is_some()
     }
 
-    /// Whether the archive has what was noted if it goes up to a place.
+    /// Whether `archived` reaches the expected position.
     pub fn is_enough(&self, archived: Position) -> bool {
         self.mark.is_some_and(|mark| mark.slot <= archived.slot)
     }
 
-    /// The archive has what was noted, and goes up to a place before the end of this: it goes on there.
+    /// Trims the run to start after `archived`, which reaches the expected position but not the run's end.
     pub fn pass_mark(&mut self, archived: Position) {
         if let Some(mark) = self.mark.take() {
             (self.before, self.first) = (Some(archived), archived.slot.next());
@@ -285,7 +285,7 @@ impl Stretch {
         }
     }
 
-    /// The archive has everything that is chosen: it goes on behind that, and gives up the memory of these records.
+    /// Trims all chosen entries, now archived, and releases their buffer.
     pub fn pass(&mut self, rooms: &mut Rooms) {
         if let Some(chosen) = self.chosen.take() {
             let waiting = self.records[std::mem::take(&mut self.chosen_bytes)..].to_vec();
@@ -297,7 +297,7 @@ impl Stretch {
         self.mark = None;
     }
 
-    /// What there is behind a place up to which the archive goes.
+    /// The entries after the archived position.
     pub fn behind(&self, at: Position) -> Behind<'_> {
         let upto = self.upto();
         if at.slot > upto || Some(at) == self.place() {
@@ -320,7 +320,7 @@ impl Stretch {
     }
 }
 
-/// Whether an entry follows the one at a place.
+/// Whether an entry directly follows a position.
 pub(crate) fn continues(before: Position, record: &RecordView<'_>) -> bool {
     before.slot.next() == record.header.slot
         && stored_checksum(&record.header, before.checksum, record.payload) == record.checksum
@@ -334,7 +334,7 @@ mod tests {
 
     const OF: (PartitionId, Generation) = (PartitionId(7), Generation(1));
 
-    /// Puts an entry behind a place into a stretch; yields its place, unless it is not taken.
+    /// Adds an entry after a position. Returns its position if the run accepts it.
     fn add(stretch: &mut Stretch, before: Position, note: &[u8], keeps: bool) -> Option<Position> {
         let header = RecordHeader {
             partition: OF.0,
@@ -384,7 +384,7 @@ mod tests {
         assert_eq!(stretch.behind(Position { slot: Slot(4), checksum: 8 }), Behind::Apart);
         assert_eq!(stretch.behind(Position { slot: Slot(3), checksum: 9 }), Behind::Apart);
         assert_eq!(stretch.behind(second), Behind::Nothing);
-        // What was chosen stays, whoever claims its slot.
+        // A chosen entry is never replaced.
         assert!(add(&mut stretch, first, b"late", true).is_some());
         assert_eq!(stretch.place(), Some(second));
     }

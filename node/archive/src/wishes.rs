@@ -1,4 +1,4 @@
-//! Partitions of which somebody waits until the archive has them up to a slot.
+//! Requests to archive a partition up to a slot immediately.
 
 use crate::archiver::{Archiver, Unfinished};
 use crate::limits::ORDER_PATIENCE;
@@ -13,31 +13,31 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How often somebody who waits has the archiver look again.
+/// Interval at which a waiter triggers another poll.
 const LOOK_AGAIN_EVERY: Duration = Duration::from_millis(100);
-/// How long a wish counts that is not repeated.
+/// Lifetime of a request that is not renewed.
 const WISHED_NS: u64 = 2_000_000_000;
-/// How long the end of a moment is remembered, for orders that are repeated.
+/// How long a closed time's slot is cached for repeated commands.
 const ENDED_NS: u64 = 600_000_000_000;
 
-/// What somebody waits for.
+/// Pending upload requests.
 #[derive(Default)]
 pub(crate) struct Wishes {
     wanted: RefCell<BTreeMap<PartitionId, Wish>>,
-    /// The slots behind which no entry has a time or an earlier one.
+    /// For each closed time, the slot after which all entries are later.
     ended: RefCell<BTreeMap<PartitionId, End>>,
     new: Notify,
-    /// The archiver has looked: something may have been sent, or may have turned out to be there.
+    /// Notified after each poll, which may have advanced the archived position.
     looked: Notify,
 }
 
-/// Somebody waits for a partition.
+/// An upload request for one partition.
 struct Wish {
     generation: Generation,
     table: TableId,
-    /// What was applied here when it was wished for.
+    /// The applied position at the time of the request.
     applied: Position,
-    /// All of the log before this frame was written by then.
+    /// All WAL frames before this one were written by then.
     frame: u64,
     until_ns: u64,
 }
@@ -50,17 +50,17 @@ struct End {
 }
 
 impl Wishes {
-    /// Resolves when somebody has begun to wait.
+    /// Resolves on a new request.
     pub async fn heard(&self) {
         self.new.notified().await;
     }
 
-    /// Whether somebody waits for a partition.
+    /// Whether a partition has a pending request.
     pub fn has(&self, id: PartitionId) -> bool {
         self.wanted.borrow().contains_key(&id)
     }
 
-    /// Whether somebody waits.
+    /// Whether any request is pending.
     pub fn has_any(&self) -> bool {
         !self.wanted.borrow().is_empty()
     }
@@ -70,12 +70,12 @@ impl Wishes {
         self.wanted.borrow_mut().remove(&id);
     }
 
-    /// Those who wait may look.
+    /// Wakes the waiters.
     pub fn tell(&self) {
         self.looked.notify_waiters();
     }
 
-    /// The slot that ends a moment, if that is known from an earlier order.
+    /// The closed time's last slot, if cached from an earlier command.
     fn end_of(&self, order: &ArchiveUpTo) -> Option<Slot> {
         let ended = self.ended.borrow();
         ended.get(&order.partition).filter(|end| order.time <= end.time).map(|end| end.slot)
@@ -83,15 +83,14 @@ impl Wishes {
 }
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
-    /// Sees to it that no later entry of a partition can have a time or an earlier one, and that the archive has everything
-    /// up to there.
+    /// Closes a time in a partition, so that all future entries are later, and archives everything up to it.
     ///
     /// # Errors
     /// See [`Unfinished`].
     pub async fn archive_up_to(&self, order: &ArchiveUpTo) -> Result<(), Unfinished> {
         let partition = self.shard.serving(order.partition, order.generation).ok_or(Unfinished::NotHere)?;
         let done = async {
-            // The end of a moment stays what it is, and is not sought again behind ever more writes.
+            // Reuse the slot, so that retries do not chase new writes.
             let known = self.wishes.end_of(order).filter(|_| partition.reign().is_some());
             let slot = match known {
                 Some(slot) => slot,
@@ -123,7 +122,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }
     }
 
-    /// Ends a moment in the log of a partition; yields the last slot by then.
+    /// Closes a time in a partition's log and returns the last slot.
     async fn end(&self, partition: &Partition<D, R>, time: Timestamp) -> Result<Slot, WriteError> {
         let slot = partition.close_time(time).await?.slot;
         let end = End { time, slot, until_ns: self.runtime.now_ns() + ENDED_NS };
@@ -131,11 +130,11 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         Ok(slot)
     }
 
-    /// Waits until the archive has a partition up to a slot, and has that seen to at once.
+    /// Requests an immediate upload and waits until the partition is archived up to a slot.
     pub(crate) async fn until_archived(&self, partition: &Partition<D, R>, slot: Slot) {
         let row = partition.row();
         let applied = self.engine.applied(row.id);
-        // A log that has stopped ends the shard, and this with it.
+        // A WAL failure stops the shard, including this task.
         let _ = self.engine.until_written().await;
         let frame = self.engine.next_frame();
         let mut is_due = true;
@@ -146,7 +145,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             if is_due {
                 self.wishes.new.notify_one();
             }
-            // A look that was in vain is no reason for another one at once: they would chase each other.
+            // An unsuccessful poll must not trigger the next one at once, or they would spin.
             is_due = self.runtime.within(LOOK_AGAIN_EVERY, self.wishes.looked.notified()).await.is_none();
         }
     }
@@ -155,7 +154,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     pub(crate) async fn request_uploads(&self, partitions: impl Iterator<Item = (PartitionId, Generation)>) {
         let led = partitions.filter_map(|(id, generation)| self.led(id, generation));
         let led: Vec<_> = led.map(|partition| (self.engine.applied(partition.row().id), partition)).collect();
-        // A log that has stopped ends the shard, and this with it.
+        // A WAL failure stops the shard, including this task.
         let _ = self.engine.until_written().await;
         let (frame, until_ns) = (self.engine.next_frame(), self.runtime.now_ns() + WISHED_NS);
         for (applied, partition) in led {
@@ -166,8 +165,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         self.wishes.new.notify_one();
     }
 
-    /// Begins to see to partitions that somebody waits for, and of which the log says nothing: they were written to long
-    /// ago, or before there was an archive.
+    /// Starts runs for requested partitions that have no WAL records: they were last written long ago, or before
+    /// archiving began.
     pub(crate) fn begin_wished(&self) {
         let (now_ns, read_upto) = (self.runtime.now_ns(), self.reader.upto());
         self.wishes.ended.borrow_mut().retain(|_, end| now_ns < end.until_ns);

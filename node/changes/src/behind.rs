@@ -1,15 +1,15 @@
-//! How far global indexes are behind, for the metrics of a core.
+//! Global index lag, for a core's metrics.
 
 use crate::Counts;
 use evenkeel_model::{PartitionId, TableId};
 use std::cell::Cell;
 
-/// The index that is behind the most, with the partition whose changes it lacks. The others say how they are at least
-/// once a second, so another one takes its place soon.
+/// The index with the greatest lag, and its source partition. The others report at least once per second, so a stale
+/// entry is soon replaced.
 #[derive(Default)]
 pub(crate) struct Last(Cell<Option<(PartitionId, TableId)>>);
 
-/// What one index lacks of one partition.
+/// The lag of one index behind one partition.
 pub(crate) struct Behind<'a> {
     counts: &'a Counts,
     last: &'a Last,
@@ -18,12 +18,12 @@ pub(crate) struct Behind<'a> {
 }
 
 impl<'a> Behind<'a> {
-    /// So far it lacks nothing.
+    /// Starts with no lag.
     pub fn new(counts: &'a Counts, last: &'a Last, who: (PartitionId, TableId)) -> Behind<'a> {
         Behind { counts, last, who, unsent_bytes: Cell::new(0) }
     }
 
-    /// It lacks so many bytes of changes, of which the oldest was made so long ago.
+    /// Reports the size of the unsent changes and the age of the oldest.
     pub fn tell(&self, unsent_bytes: u64, lag_ms: u64) {
         let all = &self.counts.unsent_bytes;
         assert!(all.get() >= self.unsent_bytes.get(), "the core's total includes every index");

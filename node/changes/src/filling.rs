@@ -1,7 +1,7 @@
-//! Walks for new indexes, and for what may be due: paced over all partitions of a core.
+//! Backfill scans for new indexes and TTL, rate-limited across all partitions of a core.
 //!
-//! What a walk finds for an index is sent like any other change. The next page waits until the index has it, so a walk
-//! never fills the feed, and writers do not wait for it.
+//! Backfilled items reach the index like any other change. The next page waits until the index has them, so a backfill
+//! never fills the feed or blocks writers.
 
 use crate::Way;
 use crate::pacing::Pause;
@@ -12,10 +12,10 @@ use evenkeel_model::changes::Walk;
 use evenkeel_model::{Slot, TableId};
 use evenkeel_partition::{Job, Partition, WriteError};
 
-/// Most rows that are read at once.
+/// Maximum rows per read.
 const ROWS_AT_ONCE: usize = 256;
 
-/// Takes all walks of a partition to their ends, one after the other.
+/// Runs a partition's backfills to completion, one at a time.
 pub(crate) async fn fill<D: Disk, R: Runtime, W: Way>(
     partition: &Partition<D, R>,
     reign: u64,
@@ -52,14 +52,14 @@ pub(crate) async fn fill<D: Disk, R: Runtime, W: Way>(
     }
 }
 
-/// Has the head of the feed say where a walk goes on, or that it has ended.
+/// Records a backfill's resume point or completion in the feed head.
 async fn note<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     reign: u64,
     index: TableId,
     next: Option<&[u8]>,
 ) -> Result<(), WriteError> {
-    // What the walk has found for the index is not behind this slot.
+    // All changes that the backfill has produced are at or before this slot.
     let found = partition.applied().max(Slot(1));
     let change = partition.changelog().change_head(reign, |head| match next {
         Some(next) => {

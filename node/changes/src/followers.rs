@@ -1,13 +1,13 @@
-//! Global indexes follow the feed of a partition: one task for each sends what it lacks.
+//! Propagates a partition's feed to its global indexes, with one task per index.
 //!
 //! ```text
-//! read changes behind what the index has ─ make rows of them ─ group these by partition of the index ─ send all groups
-//!   ▲                                                                                                            │
-//!   └─ all are taken: the index has the feed up to there ─ or some are not: a pause, and again ◀─────────────────┘
+//! read changes after the index's cursor ─ derive rows ─ group by index partition ─ send all groups
+//!   ▲                                                                                    │
+//!   └─ all acknowledged: advance the cursor ─ otherwise: back off and retry ◀────────────┘
 //! ```
 //!
-//! Nothing but the answers is remembered between attempts. A partition of the index says up to where it has the feed,
-//! and rows from there and before are left out. So it does not matter who has sent them, or how often.
+//! Only the responses are kept between attempts. Each index partition returns its cursor, and rows at or before it are
+//! skipped. Delivery is therefore idempotent, even across senders.
 
 mod rows;
 
@@ -33,16 +33,16 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Most changes that are read at once.
+/// Maximum changes per read.
 const CHANGES_AT_ONCE: usize = 500;
-/// So often rows are sent at once to whoever is said to take them now. Then there is a pause.
+/// Maximum immediate attempts to send rows to their current owner before backing off.
 const ROUNDS_MAX: usize = 4;
-/// Pause if the index is being deleted. The table's next row says that it is gone.
+/// Delay while the index is being deleted. The next version of the table row removes it.
 const NO_TABLE_PAUSE: Duration = Duration::from_secs(30);
-/// Most partitions of an index of which it is remembered what they have. If there are more, they say it again.
+/// Maximum index partitions whose cursors are cached. Beyond that, they report them again.
 const TAKEN_MAX: usize = 16 * 1024;
 
-/// Sends what one global index lacks of a partition's feed.
+/// Propagates a partition's feed to one global index.
 pub(crate) struct Follower<'a, D: Disk, R: Runtime, W> {
     partition: &'a Partition<D, R>,
     reign: u64,
@@ -53,12 +53,12 @@ pub(crate) struct Follower<'a, D: Disk, R: Runtime, W> {
     /// The name of the hidden table.
     name: String,
     progress: &'a Progress,
-    /// Up to where partitions of the index have it, as they have said.
+    /// The cursors that the index partitions have reported.
     taken: RefCell<HashMap<PartitionId, Slot>>,
     behind: Behind<'a>,
 }
 
-/// What one partition of the index is to take.
+/// The batch for one index partition.
 struct Group<'a> {
     at: Rc<Whereabouts>,
     after: Slot,
@@ -66,7 +66,7 @@ struct Group<'a> {
     rows: Vec<IndexRow<'a>>,
 }
 
-/// Why an index has not taken rows; they are sent again.
+/// Why an index did not accept rows. They are resent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Untaken {
     /// The attempt failed for this reason.
@@ -76,7 +76,7 @@ enum Untaken {
 }
 
 impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
-    /// Of an index that a partition's table has.
+    /// Creates the propagator for an index of the partition's table.
     pub fn new(
         partition: &'a Partition<D, R>,
         reign: u64,
@@ -100,11 +100,11 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
         }
     }
 
-    /// Follows the feed for as long as this is polled. `sent` is what the head says of the index.
+    /// Propagates the feed for as long as it is polled. `sent` is the index's cursor in the feed head.
     pub async fn run(self, head: &Head, sent: Sent) {
         let mut upto = sent.upto.max(Slot(sent.since.0.saturating_sub(1)));
         if let Some(parent) = head.parent.as_ref().filter(|_| sent.upto < head.begins) {
-            // An index that began later has no interest in what was before.
+            // An index created later does not need the parent feed.
             if sent.since <= head.begins {
                 self.until_through(parent, head.begins).await;
             }
@@ -116,7 +116,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
         loop {
             self.partition.until_changed(upto).await;
             if self.partition.changelog().feed_end() <= upto {
-                // Nothing that was applied since then is a change.
+                // No entry applied since then contains a change.
                 upto = self.partition.applied();
                 self.reach(upto);
                 continue;
@@ -135,7 +135,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
         }
     }
 
-    /// Waits until the index has all of the feed that this one continues: its changes of the same items are older.
+    /// Waits until the index has the entire parent feed, which holds older changes to the same items.
     async fn until_through(&self, parent: &Origin, begins: Slot) {
         let (own, mut pause) = (
             Named { name: &self.table.name, id: Some(self.table.id) },
@@ -157,7 +157,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
         }
     }
 
-    /// The index has everything up to a slot.
+    /// Records that the index has all changes up to a slot.
     fn reach(&self, upto: Slot) {
         self.progress.reach(self.index.table, upto);
         let errs = self.shared.runtime.errs(mistakes::FILLED_TOO_SOON);
@@ -166,7 +166,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
         self.behind.tell(0, 0);
     }
 
-    /// Has the index take the next changes behind a slot. Yields up to where it has the feed then.
+    /// Sends the next changes after a slot. Returns the index's new cursor.
     async fn send_next(&self, shape: &Shape<'_>, upto: Slot) -> Result<Slot, Untaken> {
         let share = self.shared.pages.begin();
         let from = Turn::first_of(upto.next());
@@ -193,22 +193,22 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
         Ok(page.applied)
     }
 
-    /// Deletes what nobody else has an interest in, if a stream keeps the changes around it. Otherwise they go
+    /// Deletes this index's backfill changes if a stream retains the changes around them. Otherwise all are trimmed
     /// together.
     async fn let_go(&self, changes: &[(Turn, Change<'_>)], shape: &Shape<'_>) {
         let refills = changes.iter().filter(|(_, change)| shape.is_refill(change)).map(|(turn, _)| *turn);
         let refills: Vec<Turn> = refills.collect();
         if self.table.duties.stream.is_some() && !refills.is_empty() {
-            // If this fails, they go with the records of the stream.
+            // On failure they are trimmed with the stream records.
             let _ = self.partition.changelog().trim(self.reign, refills).await;
         }
     }
 
-    /// Says how far the index is behind, now that a page of changes is read which it lacks.
+    /// Reports the index lag after reading a page of unsent changes.
     fn tell_behind(&self, upto: Slot, page: &ChangePage) {
         let page_bytes: u64 = page.rows.iter().map(|(_, image)| image.len() as u64).sum();
         self.partition.changelog().note_sent(self.index.table, upto, page_bytes);
-        // What follows is not read yet. It is probably like this page.
+        // Extrapolate the unread remainder from this page.
         let behind_page = self.partition.changelog().feed_end().0.saturating_sub(page.applied.0);
         let unsent_bytes = page_bytes + page_bytes / (page.applied.0 - upto.0) * behind_page;
         let oldest = page.rows.first().and_then(|(_, image)| StoredHeader::read(image).ok());
@@ -222,7 +222,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
         Named { name: &self.name, id: (!errs).then_some(self.index.table) }
     }
 
-    /// Has the partitions of the index take rows.
+    /// Delivers rows to the index partitions.
     async fn give(&self, rows: &Rows) -> Result<(), Untaken> {
         for _ in 0..ROUNDS_MAX {
             let groups = self.group(rows).await?;
@@ -235,7 +235,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
         Err(Untaken::Later("its partitions keep redirecting the changes".to_owned()))
     }
 
-    /// What partitions of the index lack of these rows.
+    /// Groups the rows by index partition, omitting those already delivered.
     async fn group<'r>(&self, rows: &'r Rows) -> Result<Vec<Group<'r>>, Untaken> {
         let mut groups: Vec<Group<'r>> = Vec::new();
         for (key, row) in rows {
@@ -260,8 +260,8 @@ impl<'a, D: Disk, R: Runtime, W: Way> Follower<'a, D, R, W> {
         Ok(groups)
     }
 
-    /// Has one partition of the index take its rows. Whatever it says is remembered, so that the next round leaves out
-    /// what it has, or goes to whoever is there now.
+    /// Sends a batch to one index partition. Caches the response, so that the next round skips delivered rows or goes
+    /// to the new owner.
     async fn ask(&self, group: Group<'_>) -> Result<(), Untaken> {
         let Group { at, after, upto, rows } = group;
         let (partition, generation, count) = (at.word.partition, at.word.generation, rows.len() as u64);

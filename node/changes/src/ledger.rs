@@ -1,11 +1,12 @@
-//! Transactions whose coordinators have left them: the ledger is made to decide them, and everybody finishes.
+//! Recovers transactions abandoned by their coordinators: decides them in the ledger and finishes them on all
+//! participants.
 //!
-//! | its row | what that means | what is done |
+//! | ledger row | meaning | action |
 //! |---|---|---|
-//! | pending | its coordinator has not decided | it becomes cancelled |
-//! | committed | all that take part write what they have prepared | they are told; then the row goes |
-//! | cancelled | they drop it | they are told; the row stays until it expires, for late copies of a decision |
-//! | gone | it was cancelled, or all have finished | whoever still has something prepared drops it |
+//! | pending | the coordinator has not decided | set it to cancelled |
+//! | committed | participants apply their prepared writes | notify them, then delete the row |
+//! | cancelled | participants discard them | notify them; keep the row until it expires, for late decisions |
+//! | absent | cancelled, or all have finished | discard anything still prepared |
 
 use crate::routes::Routes;
 use crate::{Asked, Counts, Named, Told, Way, mistakes};
@@ -20,27 +21,27 @@ use evenkeel_partition::{Job, Partition};
 use evenkeel_wire::message::{Delete, Finish, Terms, Update, Whereabouts};
 use std::time::Duration;
 
-/// Whoever has prepared something asks the ledger after this time: longer than a coordinator needs.
+/// A prepared participant consults the ledger after this timeout, which is longer than a coordinator needs.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
-/// Most transactions of a partition that are settled at once, and most groups of one that are told at once.
+/// Maximum transactions resolved concurrently per partition, and groups notified concurrently per transaction.
 const AT_ONCE_MAX: usize = 16;
-/// Least pause between two rounds in a partition, in milliseconds. As much again is random, because all that take part in a
-/// transaction notice at the same time, and one of them is enough.
+/// Minimum delay between rounds in a partition, in milliseconds. Up to as much jitter is added, because all
+/// participants time out together and one is enough.
 const PAUSE_MS: u64 = 250;
 
 const TABLE: Named<'static> = Named { name: LEDGER, id: None };
 
-/// Why a transaction is not settled yet; it is tried again.
+/// Why a transaction is not resolved yet. It is retried.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot resolve transaction {transaction:032x}: {reason}")]
 pub struct Unsettled {
-    /// Its number.
+    /// The transaction id.
     pub transaction: u128,
-    /// Who could not be reached, or what is missing.
+    /// What was unreachable or missing.
     pub reason: String,
 }
 
-/// Settles the transactions that wait in a partition and were left by their coordinators, for as long as the reign lasts.
+/// Resolves a partition's abandoned transactions until the leader term ends.
 pub async fn recover<D: Disk, R: Runtime, W: Way>(
     partition: &Partition<D, R>,
     reign: u64,
@@ -75,7 +76,7 @@ async fn settle_here<D: Disk, R: Runtime, W: Way>(
 ) -> Result<(), String> {
     let commits = settle(routes, transaction, runtime).await.map_err(|unsettled| unsettled.to_string())?;
     if !commits {
-        // There may be no row that names this partition.
+        // The ledger may have no row that lists this partition.
         partition
             .transactions()
             .finish(transaction, false, Timestamp(0))
@@ -85,8 +86,8 @@ async fn settle_here<D: Disk, R: Runtime, W: Way>(
     Ok(())
 }
 
-/// Has a transaction decided, and everybody finish it; yields whether it is committed. Its row is deleted if it is, and all
-/// are done.
+/// Decides a transaction and finishes it on all participants. Returns whether it committed. A committed transaction's
+/// row is deleted once all have finished.
 ///
 /// # Errors
 /// See [`Unsettled`].
@@ -109,15 +110,14 @@ pub async fn settle<W: Way>(
     if commits && let Some(reason) = told.into_iter().find_map(Result::err) {
         return Err(unsettled(reason));
     }
-    // Others look for the row of a cancelled one: a missing row would tell its coordinator that it was committed.
+    // Keep the row of a cancelled transaction: its coordinator would read a missing row as a commit.
     if commits || runtime.errs(mistakes::CANCELLED_ROW_DELETED) {
         forget(routes, transaction).await;
     }
     Ok(commits)
 }
 
-/// Makes sure that the row of a transaction says what becomes of it; yields the row as it is then, and when it was committed.
-/// Nothing if there is none.
+/// Ensures that the ledger row holds an outcome. Returns the row and its commit time, or `None` if there is no row.
 async fn decide<W: Way>(routes: &Routes<W>, transaction: u128) -> Result<Option<(LedgerRow, u64)>, String> {
     let key = ledger::key(transaction);
     let key_item = encode_item(&ledger::key_attributes(transaction));
@@ -155,7 +155,7 @@ async fn decide<W: Way>(routes: &Routes<W>, transaction: u128) -> Result<Option<
     Ok(Some((row, decided_in(&attributes))))
 }
 
-/// Has whoever owns a key carry out the decision.
+/// Sends the decision to the partition that owns a key.
 async fn finish<W: Way>(
     routes: &Routes<W>,
     table: &str,
@@ -168,7 +168,7 @@ async fn finish<W: Way>(
         let (partition, generation) = (at.word.partition, at.word.generation);
         Asked::Finish(Finish { partition, generation, transaction, commits, decided, key })
     };
-    // What was prepared in a table that is gone is gone too.
+    // Deleting a table also deletes its prepared writes.
     match routes.ask(Named { name: table, id: None }, key, ask).await {
         Told::Done | Told::NoTable => Ok(()),
         told => Err(format!("a partition of table {table} {}", told.failure())),
@@ -208,9 +208,9 @@ mod tests {
     #[derive(Default)]
     struct Cluster {
         row: RefCell<Option<Vec<u8>>>,
-        /// The key of a group that does not answer.
+        /// The key of an unreachable group.
         silent: Cell<Option<u8>>,
-        /// Who was told what.
+        /// The decision sent to each group.
         finished: RefCell<Vec<(u8, bool, u64)>>,
     }
 
@@ -258,7 +258,7 @@ mod tests {
             Cluster { row: RefCell::new(Some(row)), ..Cluster::default() }
         }
 
-        /// As a partition does it.
+        /// Evaluates an update as a partition would.
         fn update(&self, asked: &Update<'_>) -> Told {
             let old = self.row.borrow().clone();
             let item = old.as_deref().map(|old| ItemView::check(old).unwrap());
@@ -278,10 +278,10 @@ mod tests {
         }
     }
 
-    /// Who was told what.
+    /// The decision sent to each group.
     type Finished = Vec<(u8, bool, u64)>;
 
-    /// Settles the transaction; yields what came of it, and who was told what.
+    /// Resolves the transaction. Returns the result and the decisions sent.
     fn settled(cluster: &Rc<Cluster>) -> (Result<bool, Unsettled>, Finished) {
         let (routes, runtime) = (Routes::new(Rc::clone(cluster)), TestRuntime::new(1));
         let settling = pin!(settle(&routes, NUMBER, &runtime));

@@ -1,13 +1,13 @@
-//! What follows a partition that is led here, besides answering: its changes go to global indexes, new indexes are filled,
-//! items expire, and transactions are finished that their coordinators have left.
+//! Background workers for locally led partitions: global index propagation, backfill, TTL and recovery of abandoned
+//! transactions.
 //!
-//! - [`tend`] hears of each partition that has something to see to, and sees to it for as long as it is led.
-//! - [`orders`] and [`transacting`] do what other cores ask of partitions here.
-//! - [`routes`] reach partitions of other tables, wherever they are.
+//! - [`tend`] runs the workers of each partition that needs them, while it is led here.
+//! - [`orders`] and [`transacting`] handle requests from other cores.
+//! - [`routes`] sends requests to partitions of other tables.
 //!
-//! Only the clock monitor is periodic: other tasks wait for changes, or for a time that they know.
+//! Only the clock monitor is periodic: other tasks wait for changes or for a known deadline.
 //!
-//! This crate reaches others by the trait [`Way`]. It knows no socket, no glommio, and not how messages become bytes.
+//! Remote calls go through the [`Way`] trait. This crate knows nothing of sockets, glommio or serialization.
 
 mod behind;
 mod filling;
@@ -38,19 +38,19 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What somebody else says, once that is there.
+/// The future of a response.
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// The way to partitions on other cores, and on this one.
+/// The transport to partitions on any core, including this one.
 pub trait Way: 'static {
-    /// Where the partition of a table is that owns an encoded key.
+    /// Locates the partition of a table that owns an encoded key.
     fn find<'a>(&'a self, table: Named<'a>, key: &'a [u8]) -> Reply<'a, Owner>;
 
-    /// Asks a core. The answer comes within 2 s, or it is [`Told::Silent`].
+    /// Sends a request to a core. Returns [`Told::Silent`] after 2 s without a response.
     fn ask<'a>(&'a self, at: Place, asked: Asked<'a>) -> Reply<'a, Told>;
 }
 
-/// A table. With an id it is only the one that has that id, and no later one of the same name.
+/// A table reference. With an id, it does not match a later table of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Named<'a> {
     /// Its name.
@@ -59,71 +59,71 @@ pub struct Named<'a> {
     pub id: Option<TableId>,
 }
 
-/// Who owns a key.
+/// The result of looking up a key's partition.
 #[derive(Clone, Debug)]
 pub enum Owner {
-    /// The partition that is there.
+    /// The partition's location.
     At(Rc<Whereabouts>),
-    /// Nobody: there is no such table, and that is sure.
+    /// The table definitely does not exist.
     NoTable,
-    /// Nobody can say so now.
+    /// The owner cannot be determined now.
     Unknown,
 }
 
-/// What a core is asked.
+/// A worker's request to a core.
 #[derive(Clone, Debug)]
 pub enum Asked<'a> {
-    /// To take rows of an index.
+    /// Apply index rows.
     Take(TakeChanges<'a>),
-    /// About a feed.
+    /// Return the state of a feed.
     Feed(AskFeed),
-    /// To carry out a decision.
+    /// Apply a transaction decision.
     Finish(Finish<'a>),
-    /// For an item.
+    /// Read an item.
     Get(Get<'a>),
-    /// To change an item.
+    /// Update an item.
     Update(Update<'a>),
-    /// To delete an item.
+    /// Delete an item.
     Delete(Delete<'a>),
-    /// What time it is.
+    /// Return the wall clock time.
     Clock,
 }
 
-/// What a core has answered.
+/// A core's response.
 #[derive(Clone, Debug)]
 pub enum Told {
-    /// An index has a feed up to this slot.
+    /// The index's cursor in the feed.
     Taken(Slot),
-    /// What there is to say of a feed.
+    /// The state of a feed.
     Feed(FeedState),
-    /// It is done.
+    /// Success.
     Done,
     /// The stored item, if there is one.
     Found(Option<Vec<u8>>),
     /// An item was written.
     Written {
-        /// The item before, if it was asked for and there was one.
+        /// The previous item, if requested and present.
         old: Option<Vec<u8>>,
     },
     /// An item was not written, because its condition does not hold.
     ConditionFailed {
-        /// The item that is there, if it was asked for and there is one.
+        /// The current item, if requested and present.
         old: Option<Vec<u8>>,
     },
     /// Its wall clock, in nanoseconds since the Unix epoch.
     Clock(u64),
-    /// Another core has to be asked: this one, if it is known.
+    /// Redirect to another core, with its location if known.
     Elsewhere(Option<Box<Whereabouts>>),
-    /// There is no such table, and that is sure.
+    /// The table definitely does not exist.
     NoTable,
-    /// It is not done.
+    /// The request was rejected.
     Refused(RefusalCode),
-    /// There was no answer in time: it may be done or not.
+    /// Timeout: the outcome is unknown.
     Silent,
 }
 
 impl Told {
-    /// Describes an answer that the caller cannot use, as the predicate of a sentence. It never includes item data.
+    /// Describes a response that the caller cannot use, as the predicate of a sentence. Never includes item data.
     fn failure(&self) -> String {
         match self {
             Told::Refused(code) => format!("rejects the request ({code:?})"),
@@ -134,34 +134,34 @@ impl Told {
     }
 }
 
-/// How fast things may go; asked each time, because it may change.
+/// Rate limits. Read on each use, because they can change.
 pub struct Pace {
-    /// Bytes of items that this core reads in a second to fill new indexes.
+    /// Item bytes per second that this core reads for index backfills.
     pub refill_bytes_per_second: Box<dyn Fn() -> u64>,
-    /// Items that expire in a second on this core.
+    /// Items per second that this core expires.
     pub expired_per_second: Box<dyn Fn() -> u32>,
-    /// How long after its time an item is deleted.
+    /// Delay between an item's expiry time and its deletion.
     pub expiry_delay: Box<dyn Fn() -> Duration>,
 }
 
-/// What a core has done of all this since it started, and how far it is.
+/// A core's worker counters since startup, and its current lag.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// Changes that global indexes have taken.
+    /// Changes acknowledged by global indexes.
     pub sent: Cell<u64>,
-    /// How old the oldest change is that an index lacks, in milliseconds.
+    /// Age of the oldest change not yet in an index, in milliseconds.
     pub lag_ms: Cell<u64>,
-    /// Bytes of changes that are kept for indexes that lack them.
+    /// Bytes of changes retained for lagging indexes.
     pub unsent_bytes: Cell<u64>,
     /// Items that have expired.
     pub expired: Cell<u64>,
-    /// Items that were read for new indexes.
+    /// Items read by index backfills.
     pub refilled: Cell<u64>,
-    /// Transactions that were finished in the place of their coordinators.
+    /// Abandoned transactions recovered.
     pub recovered: Cell<u64>,
 }
 
-/// Sees to all partitions that are led here and have something to see to, for as long as it is polled.
+/// Runs the workers of all locally led partitions that need them, for as long as it is polled.
 pub async fn tend<D: Disk, R: Runtime, W: Way>(
     shard: Rc<Shard<D, R>>,
     way: Rc<W>,
@@ -179,7 +179,7 @@ pub async fn tend<D: Disk, R: Runtime, W: Way>(
         let Some(partition) = unless(&mut clock, shard.next_errand()).await else { return };
         let Some(reign) = partition.reign() else { continue };
         let version = partition.table().map_or(0, |task| task.table.version);
-        // A partition may be named again, and another member of its group may have taken its place.
+        // A partition may be queued twice, and its replica may have been replaced by another member.
         let errand = (Rc::as_ptr(&partition), reign, version);
         if !under_way.borrow_mut().insert(errand) {
             continue;

@@ -1,4 +1,4 @@
-//! What partitions here are asked about changes, by other cores and by readers of streams.
+//! Handlers for feed requests from other cores and from stream readers.
 
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::aside::Aside;
@@ -8,24 +8,24 @@ use evenkeel_partition::{Batch, ChangePage, Partition, ReadError, Shard, WriteEr
 use evenkeel_wire::message::{ArchivedTakeChanges, Changes, ChangesTaken, ReadChanges, Row};
 use std::rc::Rc;
 
-/// Most records of a stream in one answer.
+/// Maximum stream records per response.
 const RECORDS_MAX: usize = 1000;
-/// Most bytes of changes that are read for one answer.
+/// Maximum bytes of changes read per response.
 const RECORDS_BYTES_MAX: usize = 1024 * 1024;
 
 /// Records of a stream's shard.
 #[derive(Clone, Debug, Default)]
 pub struct Records {
-    /// Where to go on; nothing if the shard has ended.
+    /// The resume position; `None` if the stream shard has ended.
     pub next: Option<Turn>,
-    /// The first record that is still there.
+    /// The oldest retained record.
     pub oldest: Turn,
     /// The keys and images of changes.
     pub rows: Vec<(Vec<u8>, Rc<[u8]>)>,
 }
 
 impl Records {
-    /// The answer that has them.
+    /// Builds the response.
     pub fn answer(&self) -> Changes<'_> {
         let rows = self.rows.iter().map(|(key, item)| Row { key, item }).collect();
         Changes { next: self.next, oldest: self.oldest, rows }
@@ -37,7 +37,7 @@ pub fn first_key<'a>(asked: &'a ArchivedTakeChanges<'_>) -> &'a [u8] {
     asked.rows.first().map(|row| &*row.key).unwrap_or_default()
 }
 
-/// Has a partition of an index take rows, or the half of it that owns them. If both halves own some, it takes none.
+/// Applies rows to an index partition, or to the child that owns them. Applies none if they span both children.
 ///
 /// # Errors
 /// See [`WriteError`].
@@ -50,7 +50,7 @@ pub async fn take_changes<D: Disk, R: Runtime>(
     take_changes_in(&*owner.ok_or(WriteError::NotOwned(id))?, asked).await
 }
 
-/// Has this partition take them.
+/// Applies the rows to this partition.
 ///
 /// # Errors
 /// See [`WriteError`].
@@ -65,7 +65,7 @@ pub async fn take_changes_in<D: Disk, R: Runtime>(
     })
 }
 
-/// Reads records of a stream from the partition that has the feed, or from the left half of it.
+/// Reads stream records from the partition that owns the feed, or from its left child.
 ///
 /// # Errors
 /// See [`ReadError`].
@@ -74,7 +74,7 @@ pub async fn read_changes<D: Disk, R: Runtime>(
     asked: &ReadChanges,
 ) -> Result<Records, ReadError> {
     let left_half = || {
-        // One half alone may be the right one, which has another feed.
+        // A lone child may be the right child, which has a different feed.
         let halves = shard.heirs(asked.partition);
         halves.first().filter(|_| halves.len() == 2).cloned()
     };
@@ -96,10 +96,10 @@ pub async fn read_changes<D: Disk, R: Runtime>(
     })
 }
 
-/// The place of a change, and its stored form.
+/// A change's feed position and encoding.
 type Record = (Turn, Rc<[u8]>);
 
-/// The records of a page that are wanted, and where to go on.
+/// The requested records of a page, and the resume position.
 fn records_of<'a>(
     asked: &ReadChanges,
     page: &'a ChangePage,
@@ -135,7 +135,7 @@ mod tests {
         Turn { slot: Slot(slot), ordinal }
     }
 
-    /// A page with changes of these streams, and everything up to slot 20.
+    /// A page with changes of these streams, complete up to slot 20.
     fn page(changes: &[(Turn, u64)]) -> ChangePage {
         let image = |stream: u64| {
             let (cause, index, key) = (Cause::Request, TableId(0), &b"key"[..]);
@@ -146,7 +146,7 @@ mod tests {
         ChangePage { rows: rows.collect(), applied: Slot(20) }
     }
 
-    /// Where to go on, and the records, if those from slot 3 on are wanted.
+    /// Returns the resume position and the records of a read from slot 3.
     fn read(page: &ChangePage, before: Option<u64>, records_max: usize) -> (Option<Turn>, Vec<Turn>) {
         let asked = ReadChanges {
             partition: PartitionId(7),

@@ -1,5 +1,4 @@
-//! How fast a core does what follows its partitions: not faster than allowed, not again at once what has failed, and
-//! never with more memory than a limit.
+//! Rate limits, retry backoff and memory limits for a core's partition workers.
 
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_partition::{Job, Partition, Retry};
@@ -7,27 +6,26 @@ use std::cell::Cell;
 use std::fmt::Display;
 use std::time::Duration;
 
-/// The first pause before something that has failed is tried again.
+/// Initial retry delay.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
-/// The longest one.
+/// Maximum retry delay.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Most bytes of changes in a page.
+/// Maximum bytes of changes per page.
 const PAGE_BYTES_MAX: usize = 256 * 1024;
-/// Least bytes of changes for which it is worth to ask others.
+/// The smallest page size that is worth a request.
 const PAGE_BYTES_MIN: usize = 8 * 1024;
-/// What all pages on a core should take together.
+/// Memory target for all pages on a core.
 const PAGES_BYTES: usize = 64 * 1024 * 1024;
 
-/// Pauses between attempts, each twice as long as the one before. Each pause records its cause, so that no loop can
-/// keep failing unnoticed.
+/// Exponential backoff. Each delay records its cause, so that no loop can keep failing unnoticed.
 pub(crate) struct Pause {
     next: Duration,
     retry: Retry,
 }
 
 impl Pause {
-    /// For a job of a partition.
+    /// Creates the backoff for a partition's job.
     pub fn new<D: Disk, R: Runtime>(partition: &Partition<D, R>, job: Job) -> Pause {
         Pause { next: PAUSE_MIN, retry: partition.health().retry(job, partition.row().id) }
     }
@@ -39,22 +37,22 @@ impl Pause {
         self.next = (2 * self.next).min(PAUSE_MAX);
     }
 
-    /// An attempt has succeeded.
+    /// Records a successful attempt.
     pub fn end(&mut self) {
         self.next = PAUSE_MIN;
         self.retry.succeeded();
     }
 }
 
-/// Work that a core does at some rate only. Everybody waits for those before.
+/// A per-core rate limiter. Callers proceed in FIFO order.
 #[derive(Default)]
 pub(crate) struct Rate {
-    /// When the next one may go on.
+    /// When the next caller may proceed.
     free_ns: Cell<u64>,
 }
 
 impl Rate {
-    /// So much was done; waits until more may be.
+    /// Charges completed work and waits until the rate allows more.
     pub async fn pay(&self, runtime: &impl Runtime, done: u64, per_second: u64) {
         let now_ns = runtime.now_ns();
         let takes_ns = u128::from(done) * 1_000_000_000 / u128::from(per_second.max(1));
@@ -65,20 +63,20 @@ impl Rate {
     }
 }
 
-/// Pages of changes that are under way on a core. The more there are, the smaller each is: nobody waits for an index
-/// that does not answer, but for its own.
+/// Counts a core's in-flight pages of changes. Pages shrink as the count grows, so an unresponsive index blocks no
+/// other.
 #[derive(Default)]
 pub(crate) struct Pages(Cell<usize>);
 
-/// One of them, until this is dropped.
+/// A permit for one page, released on drop.
 pub(crate) struct PageShare<'a> {
     pages: &'a Pages,
-    /// How many bytes it may have.
+    /// The page's size limit.
     pub bytes_max: usize,
 }
 
 impl Pages {
-    /// One more.
+    /// Acquires a permit.
     pub fn begin(&self) -> PageShare<'_> {
         self.0.set(self.0.get() + 1);
         PageShare {

@@ -1,19 +1,19 @@
-//! What the global indexes of a partition have of its feed, for everybody who sees to that partition.
+//! The feed cursors of a partition's global indexes, shared by its workers.
 
 use evenkeel_model::{Slot, TableId};
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::task::Poll;
 
-/// Up to where each of them has it.
+/// The cursor of each index.
 pub(crate) struct Progress {
-    /// Nothing for those of which it is not known yet.
+    /// `None` while a cursor is unknown.
     reached: Vec<(TableId, Cell<Option<Slot>>)>,
     has_sent: Cell<bool>,
 }
 
 impl Progress {
-    /// Of these indexes nothing is known.
+    /// Starts with all cursors unknown.
     pub fn new(indexes: impl Iterator<Item = TableId>) -> Progress {
         Progress {
             reached: indexes.map(|index| (index, Cell::default())).collect(),
@@ -21,36 +21,36 @@ impl Progress {
         }
     }
 
-    /// An index has everything up to a slot.
+    /// Records that an index has all changes up to a slot.
     pub fn reach(&self, index: TableId, upto: Slot) {
         let reached = self.reached.iter().filter(|(one, _)| *one == index);
         reached.for_each(|(_, slot)| slot.set(Some(upto)));
     }
 
-    /// An index has taken changes.
+    /// Records that an index has acknowledged changes.
     pub fn note_sent(&self) {
         self.has_sent.set(true);
     }
 
-    /// Whether any has since this was last asked.
+    /// Whether any index has acknowledged changes since the last call.
     pub fn take_sent(&self) -> bool {
         self.has_sent.take()
     }
 
-    /// Up to where an index has everything.
+    /// The cursor of an index.
     pub fn of(&self, index: TableId) -> Option<Slot> {
         self.reached.iter().find(|(one, _)| *one == index)?.1.get()
     }
 
-    /// What all of them have: nothing if that is not known of one, and everything if there is none.
+    /// The lowest cursor: zero if any is unknown, unbounded if there are no indexes.
     pub fn least(&self) -> Slot {
         let reached = self.reached.iter().map(|(_, slot)| slot.get().unwrap_or_default());
         reached.min().unwrap_or(Slot(u64::MAX))
     }
 }
 
-/// Waits for something that others bring about who see to the same partition, or that follows from what is applied.
-/// They are one task, in which those who wait come last: so nobody has to wake them.
+/// Waits for a condition that depends on the partition's other workers or on applied entries. The workers share one
+/// task that polls waiters last, so no waker is needed.
 pub(crate) async fn until(holds: impl Fn() -> bool) {
     poll_fn(|_| if holds() { Poll::Ready(()) } else { Poll::Pending }).await;
 }

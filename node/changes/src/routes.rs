@@ -1,4 +1,4 @@
-//! The way to whoever leads the partition that owns a key. It is remembered until somebody else answers there.
+//! Routes requests to the leader of the partition that owns a key. Routes are cached until a response invalidates them.
 
 use crate::{Asked, Named, Owner, Told, Way};
 use evenkeel_model::Place;
@@ -8,15 +8,15 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Most partitions whose places are remembered. If there are more, all are looked for anew.
+/// Maximum cached routes. On overflow the cache is cleared.
 const ROUTES_MAX: usize = 16 * 1024;
-/// A question follows this many words about who answers it.
+/// Maximum redirects per request.
 const TURNS_MAX: usize = 4;
 
 /// The name of a table, and the lower bound of a partition.
 type Start = (String, Vec<u8>);
 
-/// Reaches partitions of all tables.
+/// A routing client for the partitions of all tables.
 pub struct Routes<W> {
     way: Rc<W>,
     known: RefCell<BTreeMap<Start, Rc<Whereabouts>>>,
@@ -28,12 +28,12 @@ pub(crate) fn owns(at: &Whereabouts, key: &[u8]) -> bool {
 }
 
 impl<W: Way> Routes<W> {
-    /// By this way.
+    /// Creates a client on this transport.
     pub fn new(way: Rc<W>) -> Routes<W> {
         Routes { way, known: RefCell::default() }
     }
 
-    /// Asks whoever leads the partition that owns a key. `asked` makes the question for the partition that is found.
+    /// Sends a request to the leader of the partition that owns a key. `asked` builds the request for that partition.
     pub async fn ask<'a>(
         &self,
         table: Named<'_>,
@@ -55,7 +55,7 @@ impl<W: Way> Routes<W> {
         told
     }
 
-    /// Asks whoever leads a partition, once. What it says about who answers there is remembered for the next question.
+    /// Sends a request to a partition's leader, once. A redirect is cached for the next request.
     pub async fn ask_at(&self, table: Named<'_>, at: &Whereabouts, asked: Asked<'_>) -> Told {
         let told = match at.copies.first() {
             Some(&leader) => self.way.ask(leader, asked).await,
@@ -64,7 +64,7 @@ impl<W: Way> Routes<W> {
         match &told {
             Told::Elsewhere(Some(next)) => self.learn(table, Rc::new((**next).clone())),
             Told::Elsewhere(None) => {
-                // Another one may know more.
+                // Another replica may know the leader.
                 let mut next = at.clone();
                 next.copies.rotate_left(1);
                 self.learn(table, Rc::new(next));
@@ -77,7 +77,7 @@ impl<W: Way> Routes<W> {
         told
     }
 
-    /// Who owns a key.
+    /// Looks up the partition that owns a key.
     pub async fn owner(&self, table: Named<'_>, key: &[u8]) -> Owner {
         if let Some(at) = self.remembered(table, key) {
             return Owner::At(at);
@@ -121,7 +121,7 @@ mod tests {
     use evenkeel_model::{NodeId, PartitionId, ShardId, TableId};
     use evenkeel_wire::message::Word;
 
-    /// What cores answer, in turn, and what they were asked.
+    /// Scripted responses, and the requests received.
     #[derive(Default)]
     struct Script {
         answers: RefCell<Vec<Told>>,
@@ -158,8 +158,8 @@ mod tests {
         }
     }
 
-    /// Asks for these keys with these answers; yields the last answer, which nodes were asked, and which keys were
-    /// looked for.
+    /// Requests these keys against scripted responses. Returns the last response, the nodes contacted and the keys
+    /// looked up.
     fn ask(keys: &[u8], answers: Vec<Told>) -> (Told, Vec<u32>, Vec<Vec<u8>>) {
         let way = Rc::new(Script { answers: RefCell::new(answers), ..Script::default() });
         let (routes, runtime) = (Routes::new(way.clone()), TestRuntime::new(1));

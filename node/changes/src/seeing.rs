@@ -1,4 +1,4 @@
-//! Sees to one partition during a reign: whoever follows it, walks through it or looks after what is due begins here.
+//! Supervises a partition's workers for one leader term, including index propagation, backfill and TTL.
 
 use crate::behind::Last;
 use crate::filling::fill;
@@ -21,35 +21,35 @@ use std::future::pending;
 use std::pin::Pin;
 use std::rc::Rc;
 
-/// What the work on all partitions of a core shares.
+/// State shared by all workers on a core.
 pub(crate) struct Shared<R, W> {
     pub routes: Routes<W>,
     pub runtime: R,
     pub pace: Rc<Pace>,
     pub counts: Rc<Counts>,
-    /// The index that is behind the most.
+    /// The index with the greatest lag.
     pub last: Last,
-    /// Pages of changes under way.
+    /// In-flight pages of changes.
     pub pages: Pages,
-    /// How fast items are read for new indexes.
+    /// Rate limiter for index backfills.
     pub fills: Rate,
-    /// How fast items expire.
+    /// Rate limiter for TTL deletes.
     pub expiries: Rate,
 }
 
 impl<R, W> Shared<R, W> {
-    /// Nothing is under way yet.
+    /// Creates the idle state.
     pub fn new(routes: Routes<W>, runtime: R, pace: Rc<Pace>, counts: Rc<Counts>) -> Shared<R, W> {
         let (last, pages, fills, expiries) = Default::default();
         Shared { routes, runtime, pace, counts, last, pages, fills, expiries }
     }
 }
 
-/// Something that is done for a partition as long as somebody sees to it.
+/// A worker that runs while its partition is supervised.
 type Part<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-/// Sees to a partition until the reign ends or its table's row is a newer one than `version`: then there is a new
-/// errand. It may end earlier if nothing is left to do, and must not miss anything that begins in the same turn.
+/// Runs a partition's workers until the term ends or the table row is newer than `version`, which queues a new work
+/// item. May return earlier if no work is left, but must not miss work that starts in the same event loop turn.
 pub(crate) async fn see_to<D: Disk, R: Runtime, W: Way>(
     partition: &Partition<D, R>,
     reign: u64,
@@ -61,11 +61,11 @@ pub(crate) async fn see_to<D: Disk, R: Runtime, W: Way>(
         see_to_all(partition, reign, &head, shared).await;
         pending::<()>().await;
     };
-    // All of it ends in the same moment, whatever it waits for.
+    // Cancels all workers together, whatever they are waiting for.
     let _ = unless(partition.changelog().until_seen_to(reign, version), seeing).await;
 }
 
-/// The head of the feed, as soon as it can be read. Without a feed it says nothing.
+/// Returns the feed head once it is readable. It is empty if there is no feed.
 async fn head_of<D: Disk, R: Runtime>(partition: &Partition<D, R>, reign: u64, runtime: &R) -> Head {
     let mut pause = Pause::new(partition, Job::IndexPropagation);
     loop {
@@ -90,13 +90,13 @@ async fn see_to_all<D: Disk, R: Runtime, W: Way>(
     let progress = Progress::new(indexes.iter().map(|(_, index)| index.table));
     let mut parts: Vec<Part<'_>> = Vec::new();
     for &(table, index) in &indexes {
-        // The entry that brings an index to the partition also brings it to the head.
+        // The entry that adds an index to the partition also adds it to the feed head.
         if let Some(&sent) = head.sent.iter().find(|sent| sent.index == index.table) {
             let follower = Follower::new(partition, reign, shared, (table, index), head.feed, &progress);
             parts.push(Box::pin(follower.run(head, sent)));
         }
     }
-    // Whoever waits for the progress of indexes comes behind them.
+    // Workers that wait for index progress are polled after the propagators.
     parts.push(Box::pin(fill(partition, reign, head.walks.clone(), &progress, shared)));
     if let Some(table) = table.filter(|_| head.feed != 0) {
         let trimmer = Trimmer::new(partition, reign, shared, table.duties.stream, &progress);

@@ -1,8 +1,7 @@
-//! What is due is deleted when its time comes, by two clocks: a node whose clock is ahead would delete what is still
-//! needed.
+//! TTL: deletes a row once two clocks agree that it has expired. One node with a fast clock would delete live data.
 //!
-//! Nobody looks at items for that. The partition knows what is due first, so there is one timer for each, and another
-//! look when something was written that may be due before.
+//! Items are not scanned. Each partition knows its earliest expiry, so it has one timer and rechecks after a write that
+//! may expire sooner.
 
 use crate::Way;
 use crate::ledger::settle;
@@ -17,32 +16,31 @@ use evenkeel_model::{AttributeValue, ItemView, Place};
 use evenkeel_partition::{Due, Job, Partition, Retry, Swept, WriteError};
 use std::time::Duration;
 
-/// Most rows that one entry deletes.
+/// Maximum rows deleted per entry.
 const SWEPT_AT_ONCE: usize = 25;
-/// How long the word of another clock counts.
+/// How long a peer's clock reading stays valid.
 const CLOCK_ASKED_EVERY: Duration = Duration::from_secs(60);
-/// Longest rest before another look at what is due first, in milliseconds: a clock may be set meanwhile.
+/// Maximum sleep before rechecking the earliest expiry, in milliseconds: the clock may be stepped meanwhile.
 const REST_MS_MAX: u64 = 24 * 3_600_000;
 
-/// Sweeps one partition.
+/// Deletes the expired rows of one partition.
 pub(crate) struct Sweeper<'a, D: Disk, R: Runtime, W> {
     partition: &'a Partition<D, R>,
     reign: u64,
     shared: &'a Shared<R, W>,
-    /// When another clock was asked, by the one that never goes back, and the time by both: nanoseconds.
+    /// The monotonic time of the last peer clock reading, and the wall time both clocks had reached, in nanoseconds.
     asked: Option<(u64, u64)>,
     /// Failures to read another clock, without which nothing expires.
     clock: Retry,
 }
 
-/// How long something stays that is due at a time in milliseconds, if it is deleted this much later. Items may name any
-/// time.
+/// Milliseconds until a row that expires at `at_ms` is deleted, `delay` later. Items may hold arbitrary times.
 fn rest_ms(at_ms: u64, delay: Duration, wall_ns: u64) -> u64 {
     let gone_ms = at_ms.saturating_add(delay.as_millis() as u64);
     gone_ms.saturating_sub(wall_ns / 1_000_000).min(REST_MS_MAX)
 }
 
-/// The transaction that a row of the ledger is about.
+/// The transaction id of a ledger row.
 fn transaction_in(row: &[u8]) -> Option<u128> {
     match ItemView::parse(row).ok()?.to_attributes().get(ledger::ID)? {
         AttributeValue::B(id) => Some(u128::from_be_bytes(id.as_slice().try_into().ok()?)),
@@ -51,7 +49,7 @@ fn transaction_in(row: &[u8]) -> Option<u128> {
 }
 
 impl<'a, D: Disk, R: Runtime, W: Way> Sweeper<'a, D, R, W> {
-    /// Of a partition.
+    /// Creates the sweeper of a partition.
     pub fn new(partition: &'a Partition<D, R>, reign: u64, shared: &'a Shared<R, W>) -> Self {
         let clock = partition.health().retry(Job::Ttl, partition.row().id);
         Sweeper { partition, reign, shared, asked: None, clock }
@@ -62,7 +60,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Sweeper<'a, D, R, W> {
         let mut pause = Pause::new(self.partition, Job::Ttl);
         loop {
             let applied = self.partition.applied();
-            // Nothing is due before the epoch, so this only looks.
+            // Nothing expires before the epoch, so this only reads.
             let first = self.partition.ttl().sweep(self.reign, &Due::default(), 0, 1).await;
             let swept = match first {
                 Ok(Swept { next: Some(next), .. }) if self.rest_ms(next.at_ms) == 0 => self.sweep().await,
@@ -79,7 +77,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Sweeper<'a, D, R, W> {
             let rest_ms = next.map(|next| self.rest_ms(next.at_ms));
             let look = (self.shared.pace.expiry_delay)().clamp(PAUSE_MAX, CLOCK_ASKED_EVERY);
             let another_look = async {
-                // By the other clock something may be due a little later.
+                // By the peer's clock a row may expire slightly later.
                 if !is_left && rest_ms != Some(0) {
                     until(|| self.partition.applied() > applied && self.partition.ttl().may_have_due()).await;
                 }
@@ -96,12 +94,12 @@ impl<'a, D: Disk, R: Runtime, W: Way> Sweeper<'a, D, R, W> {
         }
     }
 
-    /// How long something stays that is due at a time, by the own clock.
+    /// Milliseconds until a row that expires at `at_ms` is deleted, by the local clock.
     fn rest_ms(&self, at_ms: u64) -> u64 {
         rest_ms(at_ms, (self.shared.pace.expiry_delay)(), self.shared.runtime.wall_ns())
     }
 
-    /// Deletes all that is due; yields what comes next.
+    /// Deletes all expired rows. The result has the next expiry.
     async fn sweep(&mut self) -> Result<Swept, WriteError> {
         let delay_ms = (self.shared.pace.expiry_delay)().as_millis() as u64;
         let (mut from, mut is_left) = (Due::default(), false);
@@ -127,7 +125,7 @@ impl<'a, D: Disk, R: Runtime, W: Way> Sweeper<'a, D, R, W> {
         }
     }
 
-    /// Has the transaction of a row of the ledger finished, then deletes the row; yields whether it is gone.
+    /// Finishes the transaction of a ledger row, then deletes the row. Returns whether it is gone.
     async fn settle(&self, row: &[u8]) -> bool {
         let Ok(found) = self.partition.get(row).await else { return false };
         let transaction = found.as_deref().and_then(transaction_in);
@@ -140,8 +138,8 @@ impl<'a, D: Disk, R: Runtime, W: Way> Sweeper<'a, D, R, W> {
         self.partition.delete(row).await.is_ok()
     }
 
-    /// The time by the own clock and by that of another member's node, whichever is less, in milliseconds since the
-    /// Unix epoch. Nothing if no other one answers. The only member of a group has no other one.
+    /// The earlier of the local clock and another member's, in milliseconds since the Unix epoch. `None` if no peer
+    /// responds. A single-member group uses only the local clock.
     async fn now_ms(&mut self) -> Option<u64> {
         let (runtime, own) = (&self.shared.runtime, self.partition.member());
         let seats: Vec<_> = self.partition.redirect().members.seats().collect();

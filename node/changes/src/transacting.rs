@@ -1,7 +1,7 @@
-//! What partitions here are asked by coordinators of transactions.
+//! Handlers for requests from transaction coordinators.
 //!
-//! A question goes to the partition that it names or, if that was split, to the half that owns the keys. Whoever finds the
-//! partition himself asks it by the functions that end in `_in`.
+//! A request goes to the partition it names or, after a split, to the child that owns its keys. Callers that resolve
+//! the partition themselves use the functions ending in `_in`.
 
 use evenkeel_expression::{ConditionView, UpdateView};
 use evenkeel_host::{Disk, Runtime};
@@ -15,17 +15,17 @@ use evenkeel_wire::message::{
     Prepared, PreparedState, Reason, ReasonCode, RequestName, Versioned,
 };
 
-/// What has become of a transaction's actions in one partition.
+/// The outcome of a transaction's actions in one partition.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// That.
+    /// The result of the prepare.
     pub prepared: PreparedAs,
-    /// The greatest time in the partition's log.
+    /// The highest timestamp in the partition's log.
     pub latest: Timestamp,
 }
 
 impl Outcome {
-    /// The answer that says so.
+    /// Builds the response.
     pub fn answer(&self) -> Prepared<'_> {
         let state = match self.prepared {
             PreparedAs::Ready(_) => PreparedState::Ready,
@@ -44,7 +44,7 @@ impl Outcome {
         Prepared { state, latest: latest.0, reasons: self.findings().iter().map(reason).collect() }
     }
 
-    /// The sizes by which the actions are charged, in order; none if that was done before.
+    /// The billable size of each action, in order. Empty for a replay.
     pub fn sizes(&self) -> Vec<u64> {
         self.findings().iter().map(|finding| finding.bytes).collect()
     }
@@ -72,14 +72,14 @@ fn reason(finding: &Finding) -> Reason<'_> {
     Reason { code, message: message.to_owned(), bytes, old: finding.old.as_deref() }
 }
 
-/// The answer that has items which were read together.
+/// Builds the response to a transactional read.
 pub fn found(together: &Together) -> FoundTogether<'_> {
     let items =
         together.items.iter().map(|(version, item)| Versioned { version: *version, item: item.as_deref() });
     FoundTogether { is_steady: together.is_steady, items: items.collect() }
 }
 
-/// Has a partition prepare actions, or the half of it that owns all their keys.
+/// Prepares actions in a partition, or in the child that owns all their keys.
 ///
 /// # Errors
 /// See [`WriteError`].
@@ -93,7 +93,7 @@ pub async fn prepare<D: Disk, R: Runtime>(
     prepare_in(&owner, asked).await
 }
 
-/// Has this partition prepare actions.
+/// Prepares actions in this partition.
 ///
 /// # Errors
 /// See [`WriteError`].
@@ -114,7 +114,7 @@ pub async fn prepare_in<D: Disk, R: Runtime>(
     Ok(Outcome { prepared, latest: partition.report().timestamp })
 }
 
-/// The key by which the partition is found that has them all.
+/// The key used to route the actions to their partition.
 ///
 /// # Errors
 /// There are no actions.
@@ -150,7 +150,7 @@ fn action<'a>(asked: &'a ArchivedTransactAction<'_>) -> Result<Action<'a>, Write
     })
 }
 
-/// Has a partition carry out a decision, or the half of it that owns the key.
+/// Applies a decision in a partition, or in the child that owns the key.
 ///
 /// # Errors
 /// See [`WriteError`].
@@ -160,7 +160,7 @@ pub async fn finish<D: Disk, R: Runtime>(shard: &Shard<D, R>, asked: &Finish<'_>
     finish_in(&owner, asked).await
 }
 
-/// Has this partition carry out a decision.
+/// Applies a decision in this partition.
 ///
 /// # Errors
 /// See [`WriteError`].
@@ -171,7 +171,7 @@ pub async fn finish_in<D: Disk, R: Runtime>(
     partition.transactions().finish(asked.transaction, asked.commits, Timestamp(asked.decided)).await
 }
 
-/// Reads several items of a partition, or of the half of it that owns all their keys.
+/// Reads several items from a partition, or from the child that owns all their keys.
 ///
 /// # Errors
 /// See [`ReadError`].

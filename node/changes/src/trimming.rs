@@ -1,7 +1,7 @@
-//! Changes go when every index has them and no stream keeps them.
+//! Trims changes from the feed once every index has them and no stream retains them.
 //!
-//! They go many at once, or when no more follow for a moment. Then the head of the feed also gets to know what indexes
-//! have: a new leader begins there. A partition to which nobody writes ends with one such entry.
+//! Trimming runs in batches, or when the feed is briefly idle. The index cursors are then also saved in the feed head,
+//! where a new leader resumes. The log of an idle partition ends with one such entry.
 
 use crate::mistakes;
 use crate::pacing::Pause;
@@ -16,15 +16,15 @@ use evenkeel_partition::{Job, Partition, WriteError};
 use std::error::Error;
 use std::time::Duration;
 
-/// Most changes that are deleted at once.
+/// Maximum changes deleted per batch.
 const TRIMMED_AT_ONCE: usize = 256;
-/// Most bytes of changes that are read to find them.
+/// Maximum bytes of changes read per batch.
 const PAGE_BYTES: usize = 256 * 1024;
-/// If no change follows for this long, those that are there go too.
+/// After this long without a new change, a partial batch is trimmed.
 const QUIET_AFTER: Duration = Duration::from_secs(1);
-/// As long as changes follow, the head hears this often what indexes have, in nanoseconds.
+/// Interval at which index cursors are saved in the head of an active feed, in nanoseconds.
 const NOTED_EVERY_NS: u64 = 10_000_000_000;
-/// Records of a stream go in steps of ten minutes.
+/// Stream records are trimmed in steps of ten minutes.
 const AGED_STEP_MS: u64 = 600_000;
 
 /// Trims the feed of one partition.
@@ -34,26 +34,26 @@ pub(crate) struct Trimmer<'a, D: Disk, R: Runtime, W> {
     shared: &'a Shared<R, W>,
     stream: Option<Stream>,
     progress: &'a Progress,
-    /// Until when a stream keeps the first change that is left, in milliseconds since the Unix epoch.
+    /// When stream retention of the oldest remaining change ends, in milliseconds since the Unix epoch.
     kept_until_ms: Option<u64>,
     /// The first slot that still has changes, if one was seen.
     left: Option<Slot>,
 }
 
-/// Until when a stream keeps a change, in milliseconds since the Unix epoch, if that is one of its records.
+/// When retention of a change ends, in milliseconds since the Unix epoch, if it is a record of this stream.
 fn kept_until_ms(stream: Option<&Stream>, image: &[u8]) -> Option<u64> {
     let (header, change) = Change::parse(image)?;
     let is_record = stream.is_some_and(|stream| stream.since == change.stream);
     is_record.then(|| header.timestamp.0 / 1_000_000 + STREAM_KEPT_MS)
 }
 
-/// The least turn behind another one.
+/// The next feed position.
 fn behind(turn: Turn) -> Turn {
     Turn { ordinal: turn.ordinal.saturating_add(1), ..turn }
 }
 
 impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
-    /// Of a partition whose table has, or had, this stream.
+    /// Creates the trimmer of a partition whose table has, or had, this stream.
     pub fn new(
         partition: &'a Partition<D, R>,
         reign: u64,
@@ -88,29 +88,29 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
             has_news |= self.progress.take_sent();
             let now_ns = self.shared.runtime.now_ns();
             if has_news && (is_quiet || now_ns - noted_ns >= NOTED_EVERY_NS) {
-                // If this fails, the next leader finds out by itself.
+                // On failure the next leader rediscovers the cursors.
                 let _ = self.note().await;
                 (has_news, noted_ns) = (false, now_ns);
             }
         }
     }
 
-    /// What every index has.
+    /// The lowest index cursor.
     fn sent(&self) -> Slot {
         let applied = self.partition.applied();
         let errs = self.shared.runtime.errs(mistakes::TRIMMED_EARLY);
         if errs { applied } else { self.progress.least().min(applied) }
     }
 
-    /// How long the first change that is left stays whatever indexes have.
+    /// The remaining retention of the oldest change, regardless of the indexes.
     fn rest(&self) -> Option<Duration> {
         let until_ms = self.kept_until_ms?.next_multiple_of(AGED_STEP_MS);
         let now_ms = self.partition.wall_ns() / 1_000_000;
         Some(Duration::from_millis(until_ms.saturating_sub(now_ms)))
     }
 
-    /// Waits until indexes have changes behind a slot, and then until these are many or no more follow; yields whether
-    /// no more follow.
+    /// Waits until the indexes advance past a slot, then until a batch is full or the feed is idle. Returns whether it
+    /// is idle.
     async fn until_sent(&self, seen: Slot) -> bool {
         let has_more = |than: Slot| self.sent() > than && self.partition.changelog().feed_end() > than;
         until(|| has_more(seen)).await;
@@ -126,7 +126,7 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
         }
     }
 
-    /// Deletes what nobody needs up to a slot; yields whether there was anything.
+    /// Deletes unneeded changes up to a slot. Returns whether there were any.
     async fn trim(&mut self, upto: Slot) -> Result<bool, Box<dyn Error>> {
         let mut is_any = false;
         loop {
@@ -147,7 +147,7 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
             let Some(&last) = gone.last() else { return Ok(is_any) };
             assert!(last.slot <= self.partition.applied(), "only applied changes are trimmed");
             let is_full = gone.len() == page.rows.len();
-            // What was there for an index only is not missed by those who read the stream.
+            // Stream readers do not miss changes that were only for an index.
             let is_record = |image: &[u8]| kept_until_ms(self.stream.as_ref(), image).is_some();
             let record = page.rows[..gone.len()].iter().rfind(|(_, image)| is_record(image));
             let records = record.map_or(Turn::default(), |(turn, _)| behind(*turn));
@@ -160,7 +160,7 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
         }
     }
 
-    /// Has the head of the feed say what indexes have, and which shards of the stream have records.
+    /// Saves in the feed head the index cursors and which stream shards have records.
     async fn note(&self) -> Result<(), WriteError> {
         let (progress, left) = (self.progress, self.left);
         let change = self.partition.changelog().change_head(self.reign, |head| {

@@ -1,5 +1,5 @@
-//! Measures how long it takes to plan for 1,000 nodes in three zones with a million partitions: when all is well, and
-//! after what asks for most. Run with `cargo bench -p evenkeel-control`.
+//! Measures placement planning for 1,000 nodes in three zones with a million partitions, in a healthy cluster and in
+//! the most demanding cases. Run with `cargo bench -p evenkeel-control`.
 
 use evenkeel_control::placement::{GroupView, NodeView, PlacementLimits, ShardLoad, View, plan};
 use evenkeel_model::{MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat, ShardId};
@@ -11,7 +11,7 @@ const SHARDS: u16 = 8;
 const PARTITIONS: u64 = 1_000_000;
 const PARTITION_BYTES: u64 = 1 << 30;
 
-/// All nodes are up for long, and carry as much.
+/// All nodes are stable and equally loaded.
 fn view() -> View {
     let load = ShardLoad { used_bytes: 1 << 39, free_bytes: 1 << 40, ..ShardLoad::default() };
     let node = |id: u32| NodeView {

@@ -1,8 +1,7 @@
-//! Background work of the control plane: tried again and again until it is done.
+//! Background tasks of the control plane, retried until they succeed.
 //!
-//! Some of this work is the same for everybody who asks for it, such as making the members that were away. One task
-//! does it for all. Otherwise a hundred tables deleted while a node is away would mean a hundred tasks that search the
-//! catalogue.
+//! Requests for identical work, such as creating replicas whose nodes were down, are coalesced into one task. Otherwise
+//! deleting a hundred tables while a node is down would start a hundred catalogue scans.
 
 use crate::catalogue::Reign;
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_A_PARTITION};
@@ -15,23 +14,23 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Work that one task at a time does for all who ask for it.
+/// Coalesced background work: one task at a time serves all requests.
 #[derive(Default)]
 pub(super) struct Chore {
-    /// The reign of the task that does it.
+    /// The leader term of the running task.
     of: Cell<Option<Reign>>,
-    /// How often it was asked for.
+    /// The number of requests.
     asked: Cell<u64>,
 }
 
 impl Chore {
-    /// Takes note that there is something to do; yields whether a task is needed for it.
+    /// Records a request. Returns whether a task must be spawned.
     fn ask(&self, reign: Reign) -> bool {
         self.asked.set(self.asked.get() + 1);
         self.of.replace(Some(reign)) != Some(reign)
     }
 
-    /// The task of this reign ends.
+    /// Records that this term's task has ended.
     fn end(&self, reign: Reign) {
         if self.of.get() == Some(reign) {
             self.of.set(None);
@@ -40,8 +39,8 @@ impl Chore {
 }
 
 impl Control {
-    /// Repeats something until it succeeds, this member no longer leads, or the shard stops. What is returned tells that it
-    /// has succeeded.
+    /// Retries work until it succeeds, this member loses leadership, or the shard stops. The returned future signals
+    /// success.
     pub(crate) fn in_background<Work, Run>(
         self: &Rc<Self>,
         reign: Reign,
@@ -55,14 +54,14 @@ impl Control {
         let (control, (tell, finished)) = (Rc::clone(self), oneshot::channel());
         self.runtime.spawn(async move {
             if control.until_done(reign, &what, work).await {
-                // Hardly anybody waits for it.
+                // There is usually no receiver.
                 let _ = tell.send(());
             }
         });
         finished
     }
 
-    /// The same for work that one task does for everybody who asks: it is done once more after the last request.
+    /// The same for coalesced work, which runs once more after the last request.
     pub(crate) fn chore<Work, Run>(
         self: &Rc<Self>,
         reign: Reign,
@@ -88,8 +87,8 @@ impl Control {
         });
     }
 
-    /// Does work that goes through all partitions, and that is repeated if it fails: perhaps for hours, while a node is
-    /// away. Then it ends only after a pause, which is the longer the more partitions there are.
+    /// Runs work that scans all partitions and may be retried for hours while a node is down. A failure is returned
+    /// after a delay that grows with the partition count.
     pub(crate) async fn at_leisure(
         &self,
         work: impl Future<Output = Result<(), StepError>>,
@@ -101,7 +100,7 @@ impl Control {
         done
     }
 
-    /// Repeats the work until it succeeds; yields whether it did.
+    /// Retries the work until it succeeds. Returns whether it did.
     pub(crate) async fn until_done<Work, Run>(self: &Rc<Self>, reign: Reign, what: &str, work: Work) -> bool
     where
         Work: Fn(Rc<Control>) -> Run,
@@ -123,7 +122,7 @@ impl Control {
     }
 }
 
-/// Runs something; yields also for how long it had the core. The time in which it gave way to others is theirs.
+/// Runs a future and also returns the time spent polling it.
 pub(super) async fn timed<R: Runtime, F: Future>(runtime: &R, work: F) -> (F::Output, Duration) {
     let (mut work, mut worked_ns) = (pin!(work), 0);
     let output = poll_fn(|context| {
@@ -136,7 +135,7 @@ pub(super) async fn timed<R: Runtime, F: Future>(runtime: &R, work: F) -> (F::Ou
     (output, Duration::from_nanos(worked_ns))
 }
 
-/// How much longer than usual to wait after a search through so many partitions, if at all.
+/// The extra delay, if any, after scanning this many partitions.
 fn pause_after(partitions: usize) -> Option<Duration> {
     let pause = RETRY_PAUSE_A_PARTITION.saturating_mul(u32::try_from(partitions).unwrap_or(u32::MAX));
     pause.checked_sub(RETRY_PAUSE).filter(|longer| !longer.is_zero())

@@ -1,7 +1,7 @@
-//! Point-in-time recovery of tables: whether it is on, and from when to when a table can be restored.
+//! Point-in-time recovery: whether it is enabled for a table, and the restorable window.
 //!
-//! A row of the catalogue says that it is on. It says since when as soon as the archive has had all partitions of the table as
-//! of one time; from then on every second can be restored.
+//! A catalogue row enables it. The row gets a start time once all partitions of the table are archived up to a common
+//! time; every later second is restorable.
 
 pub(crate) mod restore_points;
 
@@ -26,17 +26,17 @@ use std::time::Duration;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// What one control plane knows of the archive.
+/// The control plane's view of the archive.
 #[derive(Default)]
 pub(crate) struct Recoveries {
-    /// The tables that are being archived for the first time, each with the reign in which that is so.
+    /// Tables being archived for the first time, each with the leader term of its task.
     beginning: RefCell<BTreeSet<(Reign, TableId)>>,
-    /// When the nodes were asked last, and since when the store does not do its work, if so, in milliseconds since the Unix
-    /// epoch.
+    /// When the nodes were last polled, and since when the object store has been failing, if it is, in milliseconds
+    /// since the Unix epoch.
     asked: Cell<Option<(u64, Option<u64>)>>,
 }
 
-/// From when on a table can be restored, in milliseconds since the Unix epoch.
+/// The earliest restorable time, in milliseconds since the Unix epoch.
 pub fn earliest_ms(row: &RecoveryRow, now_ms: u64) -> Option<u64> {
     Some(row.since_ms?.max(now_ms.saturating_sub(u64::from(row.days) * DAY_MS)))
 }
@@ -73,7 +73,7 @@ impl BackupController<'_> {
         }
     }
 
-    /// Writes down what is wanted of a table's recovery.
+    /// Persists a table's recovery setting.
     async fn set_recovery(self, name: String, change: RecoveryChange) -> Result<TableId, ControlError> {
         if let RecoveryChange::On(days) = change {
             if days.is_some_and(|days| !(1..=RECOVERY_DAYS_MAX).contains(&days)) {
@@ -115,7 +115,7 @@ impl BackupController<'_> {
         Recovery { table, days: Some(row.days), earliest_ms, latest_ms }
     }
 
-    /// The last time to which tables can be restored: a moment ago, unless the store does not do its work.
+    /// The latest restorable time: a moment ago, unless the object store is failing.
     async fn latest_ms(self) -> u64 {
         let now_ns = self.runtime.now_ns();
         let is_new = |asked_ns: u64| now_ns - asked_ns < ARCHIVE_ASKED_EVERY.as_nanos() as u64;
@@ -134,7 +134,7 @@ impl BackupController<'_> {
         fails_since_ms.unwrap_or(self.control.now_ms().saturating_sub(RESTORABLE_BEFORE.as_millis() as u64))
     }
 
-    /// What each core of the nodes that are up says of the archive.
+    /// The archive state of every core on the nodes that are up.
     pub(crate) async fn archive_states(self) -> Vec<(Place, Result<ArchiveState, CallError>)> {
         let nodes = self.reports.nodes(self.runtime.now_ns());
         let up = nodes.into_iter().filter(|node| node.life == NodeLife::Up);
@@ -145,7 +145,7 @@ impl BackupController<'_> {
         at_most(GROUPS_AT_ONCE, cores.map(ask)).await
     }
 
-    /// Refuses what cannot be done without an archive, if there is none here. Other nodes may not know it yet.
+    /// Rejects an operation that needs an archive if this node has none. Other nodes may not know of it yet.
     pub(crate) async fn need_archive(self) -> Result<(), ControlError> {
         match self.control.members.ask_archive(self.control.own).await {
             Err(CallError::Refused { message, .. }) => Err(ControlError::Unsupported(message)),
@@ -153,7 +153,8 @@ impl BackupController<'_> {
         }
     }
 
-    /// Goes on with what others have begun; forgets what belongs to tables that are gone. The caller has the turn.
+    /// Resumes the work of previous leaders and removes the state of deleted tables. The caller holds the catalogue
+    /// lock.
     pub(crate) async fn resume_recoveries(
         self,
         reign: Reign,
@@ -170,7 +171,7 @@ impl BackupController<'_> {
         all(gone.into_iter().map(|key| self.catalogue.delete(reign, key))).await.into_iter().collect()
     }
 
-    /// Has the archive take all partitions of a table, from which on it can be restored. One task does so for each table.
+    /// Archives all partitions of a table, which starts its restorable window. One task per table.
     fn begin_recovery_in_background(self, reign: Reign, table: &TableRow) {
         let id = table.id;
         if !self.recoveries.beginning.borrow_mut().insert((reign, id)) {

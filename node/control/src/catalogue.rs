@@ -1,7 +1,7 @@
-//! The catalogue as typed rows: reads and writes partition 0 through the same path as every item.
+//! Typed access to the catalogue. Reads and writes partition 0 through the normal item path.
 //!
-//! Every write names the reign in which the rows it depends on were read. If another member has led in between, the
-//! write is refused.
+//! Every write is fenced by the leader term in which its input rows were read, and is rejected if another member has
+//! led since.
 
 pub(crate) mod locks;
 
@@ -24,7 +24,7 @@ use std::time::Duration;
 /// Most tables of a small cluster have fewer partitions.
 const PARTITIONS_READ_AT_ONCE: usize = 8;
 
-/// A stretch of uninterrupted leadership of partition 0.
+/// A leader term: a period of uninterrupted leadership of partition 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reign(pub u64);
 
@@ -34,12 +34,12 @@ pub struct Catalogue {
     shard: Rc<dyn LocalShard>,
     runtime: DynRuntime,
     turns: locks::Turns,
-    /// How many partitions there were when all of them were read last.
+    /// The partition count at the last full scan.
     partition_count: Cell<usize>,
 }
 
 impl Catalogue {
-    /// The catalogue in this member of partition 0.
+    /// Wraps this replica of partition 0.
     pub fn new(
         partition: Rc<dyn CatalogueReplica>,
         shard: Rc<dyn LocalShard>,
@@ -48,12 +48,12 @@ impl Catalogue {
         Catalogue { partition, runtime, shard, turns: Default::default(), partition_count: Cell::new(0) }
     }
 
-    /// The member that is written and read.
+    /// The underlying replica.
     pub fn partition(&self) -> &dyn CatalogueReplica {
         &*self.partition
     }
 
-    /// The present reign.
+    /// The current leader term.
     ///
     /// # Errors
     /// This member does not lead.
@@ -64,10 +64,10 @@ impl Catalogue {
         }
     }
 
-    /// Whether a reign goes on.
+    /// Checks that a term is still current.
     ///
     /// # Errors
-    /// Somebody else leads, or has led since.
+    /// Another member leads, or has led since.
     pub fn check(&self, reign: Reign) -> Result<(), ControlError> {
         match self.reign()? == reign {
             true => Ok(()),
@@ -85,7 +85,7 @@ impl Catalogue {
         self.row(&table_key(name), TableRow::from_attributes).await
     }
 
-    /// The greatest id given so far.
+    /// The highest id allocated so far.
     pub async fn sequence(&self) -> Result<SequenceRow, ControlError> {
         Ok(self.row(&sequence_key(), SequenceRow::from_attributes).await?.unwrap_or_default())
     }
@@ -102,13 +102,13 @@ impl Catalogue {
         Ok(rows)
     }
 
-    /// How many partitions there were when all of them were read last.
+    /// The partition count at the last full scan.
     pub fn partition_count(&self) -> usize {
         self.partition_count.get()
     }
 
-    /// The partitions of a table. The ids of those that it was made with follow its own. If one of them was ever split,
-    /// the others may stand anywhere behind.
+    /// The partitions of a table. The ids of its initial partitions directly follow the table's. After a split they may
+    /// have any higher id.
     pub async fn partitions_of(&self, table: &TableRow) -> Result<Vec<PartitionRow>, ControlError> {
         let range = (partition_key(PartitionId(table.id.0 + 1)), prefix_end(&partitions_prefix()));
         let is_own = |row: &PartitionRow| row.table == table.id;
@@ -120,12 +120,12 @@ impl Catalogue {
         Ok(rows)
     }
 
-    /// Writes the row of a table; yields it as a stored item.
+    /// Writes a table row and returns it as a stored item.
     pub async fn put_table(&self, reign: Reign, row: &TableRow) -> Result<Vec<u8>, ControlError> {
         self.put(reign, &table_key(&row.name), &row.to_attributes()).await
     }
 
-    /// Writes the rows of tables that belong together. Nobody sees only some of them.
+    /// Writes the rows of related tables atomically.
     pub async fn put_tables(&self, reign: Reign, rows: &[TableRow]) -> Result<(), ControlError> {
         if let [row] = rows {
             return self.put_table(reign, row).await.map(drop);
@@ -141,7 +141,7 @@ impl Catalogue {
         self.put(reign, &partition_key(row.id), &row.to_attributes()).await.map(drop)
     }
 
-    /// Puts the rows of two halves in the place of the row of the whole partition. Nobody sees both, or neither.
+    /// Atomically replaces a parent partition's row with those of its two children.
     pub async fn part(
         &self,
         reign: Reign,
@@ -154,48 +154,48 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Writes the greatest id given so far.
+    /// Writes the highest id allocated so far.
     pub async fn put_sequence(&self, reign: Reign, row: SequenceRow) -> Result<(), ControlError> {
         self.put(reign, &sequence_key(), &row.to_attributes()).await.map(drop)
     }
 
-    /// Up to which version the partitions of each table know its settings.
+    /// The settings version acknowledged by the partitions of each table.
     pub async fn told(&self) -> Result<Vec<ToldRow>, ControlError> {
         self.rows(told_prefix(), ToldRow::from_attributes).await
     }
 
-    /// The same of one table.
+    /// The settings version acknowledged by the partitions of one table.
     pub async fn told_of(&self, table: TableId) -> Result<Option<ToldRow>, ControlError> {
         self.row(&told_key(table), ToldRow::from_attributes).await
     }
 
-    /// Writes up to which version all partitions of a table know its settings.
+    /// Writes the settings version that all partitions of a table have acknowledged.
     pub async fn put_told(&self, reign: Reign, row: ToldRow) -> Result<(), ControlError> {
         self.put(reign, &told_key(row.table), &row.to_attributes()).await.map(drop)
     }
 
-    /// How a table can be restored to any second, if it can.
+    /// A table's point-in-time recovery row, if enabled.
     pub async fn recovery(&self, table: TableId) -> Result<Option<RecoveryRow>, ControlError> {
         self.row(&recovery_key(table), RecoveryRow::from_attributes).await
     }
 
-    /// The same of all tables that can.
+    /// All point-in-time recovery rows.
     pub async fn recoveries(&self) -> Result<Vec<RecoveryRow>, ControlError> {
         self.rows(recoveries_prefix(), RecoveryRow::from_attributes).await
     }
 
-    /// Writes how a table can be restored.
+    /// Writes a table's point-in-time recovery row.
     pub async fn put_recovery(&self, reign: Reign, row: RecoveryRow) -> Result<(), ControlError> {
         self.put(reign, &recovery_key(row.table), &row.to_attributes()).await.map(drop)
     }
 
-    /// What partitions begin with whose groups are not whole yet.
+    /// The restore sources of partitions whose groups are still incomplete.
     pub async fn origins(&self) -> Result<Vec<OriginRow>, ControlError> {
         self.rows(origins_prefix(), OriginRow::from_attributes).await
     }
 
-    /// Writes the rows of a partition that begins with content. With `lost`, it takes the place of one of which a founder
-    /// is lost, and whose row then says that it belongs to no table. Nobody sees only some of that.
+    /// Atomically writes the rows of a partition to be restored. With `lost`, it replaces a partition that lost an
+    /// initial member, whose row is detached from the table.
     pub async fn put_with_origin(
         &self,
         reign: Reign,
@@ -213,7 +213,7 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Writes the row of a partition that has begun with its content, and deletes its origin. Nobody sees only some of that.
+    /// Atomically writes the row of a restored partition and deletes its origin row.
     pub async fn put_begun(&self, reign: Reign, row: &PartitionRow) -> Result<(), ControlError> {
         let put = (partition_key(row.id), Some(encode_item(&row.to_attributes())));
         self.partition.write_all(&[put, (origin_key(row.id), None)], reign.0).await?;
@@ -329,7 +329,7 @@ impl Catalogue {
     }
 }
 
-/// The least key behind all keys with this prefix.
+/// The smallest key after all keys with this prefix.
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     key::successor(prefix).expect("a prefix ends with the index id, which can rise")
 }
@@ -344,7 +344,7 @@ fn parse_row<T>(
     parse(&view.to_attributes()).map_err(|error| malformed(error.to_string()))
 }
 
-/// How a row is named in messages for people.
+/// A human-readable name for a row.
 pub fn catalogue_name(key: &[u8]) -> String {
     match key::decode_key(key) {
         Some((partition, sort)) => {

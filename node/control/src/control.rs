@@ -31,27 +31,27 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// What the control plane works with.
+/// The dependencies of the control plane.
 pub struct ControlParts<D: Disk, R: Runtime> {
-    /// Where it runs.
+    /// The runtime.
     pub runtime: R,
     /// The shard of this core.
     pub shard: Rc<Shard<D, R>>,
-    /// The way to members on other shards.
+    /// The RPC client for replicas on other shards.
     pub members: Rc<dyn Members>,
-    /// What changes the members of the groups that this shard leads.
+    /// Runs membership changes for the groups that this shard leads.
     pub succession: Rc<Succession<D, R>>,
-    /// Where nodes are.
+    /// Node addresses.
     pub nodes: Rc<Nodes>,
     /// This shard.
     pub own: Place,
     /// The cluster.
     pub cluster: ClusterId,
-    /// How long a node may be down before its copies are made on others: asked each time, because it may change.
+    /// How long a node may be down before its replicas are rebuilt elsewhere. Read on each use, because it can change.
     pub replace_after: Box<dyn Fn() -> Duration>,
 }
 
-/// The control plane of the cluster, beside one member of partition 0. It works only while that member leads.
+/// The cluster's control plane, co-located with a replica of partition 0. It is active only while that replica leads.
 pub struct Control {
     pub(crate) runtime: DynRuntime,
     pub(crate) shard: Rc<dyn LocalShard>,
@@ -61,20 +61,20 @@ pub struct Control {
     pub(crate) cluster: ClusterId,
     pub(crate) replace_after: Box<dyn Fn() -> Duration>,
     pub(crate) catalogue: Catalogue,
-    /// One permit for each table whose groups are being made or dropped.
+    /// One permit per table whose groups are being created or dropped.
     tables_at_once: Semaphore,
-    /// One permit for each member that is being made, dropped or told something.
+    /// One permit per in-flight request to a replica.
     members_at_once: Semaphore,
     closing: Cell<bool>,
-    /// Pieces of work in the background.
+    /// The number of running background tasks.
     working: Cell<usize>,
-    /// Makes the members that are still missing.
+    /// Creates the replicas that are still missing.
     completing: Chore,
     /// Drops the members of deleted tables.
     sweeping: Chore,
     pub(crate) changes: Changes,
     pub(crate) splits: Splits,
-    /// The tables whose indexes are being made, filled or deleted, each with the reign in which that is so.
+    /// Tables whose indexes are being created, backfilled or deleted, each with the leader term of its task.
     indexing: RefCell<BTreeSet<(Reign, TableId)>>,
     recoveries: Recoveries,
     pub(crate) restores: Restores,
@@ -87,7 +87,7 @@ pub struct Control {
 }
 
 impl Control {
-    /// The control plane beside this member of partition 0; [`Control::run`] sets it to work.
+    /// Creates the control plane for this replica of partition 0; [`Control::run`] starts it.
     pub fn new<D: Disk, R: Runtime>(parts: ControlParts<D, R>, partition: Rc<Partition<D, R>>) -> Control {
         let ControlParts { runtime, shard, members, succession, nodes, own, cluster, replace_after } = parts;
         let (runtime, shard) = (DynRuntime::new(runtime), Rc::new(Local { shard, succession }));
@@ -119,17 +119,17 @@ impl Control {
         }
     }
 
-    /// Begins nothing more. The next leader finishes what is left half done.
+    /// Stops starting work. The next leader completes anything unfinished.
     pub fn close(&self) {
         self.closing.set(true);
     }
 
-    /// Whether it runs beside this member.
+    /// Whether it is attached to this replica.
     pub fn is_beside<D: Disk, R: Runtime>(&self, partition: &Rc<Partition<D, R>>) -> bool {
         std::ptr::addr_eq(self.catalogue.partition(), Rc::as_ptr(partition))
     }
 
-    /// Whether nothing is being done in the background.
+    /// Whether no background task is running.
     pub fn is_idle(&self) -> bool {
         self.working.get() == 0
     }
@@ -149,12 +149,12 @@ impl Control {
         self.closing.get()
     }
 
-    /// What shards have reported since this member leads the catalogue.
+    /// Shard reports received since this member became catalogue leader.
     pub fn reports(&self) -> &Reports {
         &self.reports
     }
 
-    /// Whether a node does not answer at the moment, as far as its links or its reports show.
+    /// Whether a node is currently unreachable, judging by its links or heartbeats.
     pub(crate) fn is_away(&self, node: NodeId) -> bool {
         self.shard.is_silent(node) || self.reports.is_silent(node, self.runtime.now_ns())
     }

@@ -1,4 +1,4 @@
-//! Members of groups: made, completed and dropped as the catalogue says.
+//! Creates and drops the replicas of groups to match the catalogue.
 
 pub(crate) mod reconfiguration;
 pub(crate) mod row_sync;
@@ -21,10 +21,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
-/// Stands for whichever generation is there. Only the group knows that of the halves until they have rows.
+/// Matches any generation. Until child partitions have rows, only the group knows theirs.
 const ANY_GENERATION: Generation = Generation(0);
 
-/// The members for which something was not done, and why.
+/// The members for which an operation failed, with the errors.
 pub(super) type Left = BTreeMap<PartitionId, Vec<(MemberId, StepError)>>;
 
 controller! {
@@ -33,9 +33,8 @@ controller! {
 }
 
 impl<'a> GroupController<'a> {
-    /// Makes the members of groups; those that should lead are made last. Yields the rows of groups that lack members,
-    /// with the numbers of these members. Fails if a group lacks a majority, with [`StepError::Lost`] if it will never
-    /// have one.
+    /// Creates the replicas of groups, the intended leaders last. Returns the rows of incomplete groups with the ids of
+    /// their missing members. Fails if a group lacks a majority, with [`StepError::Lost`] if it can never have one.
     pub(crate) async fn make_groups(
         self,
         reign: Reign,
@@ -64,8 +63,8 @@ impl<'a> GroupController<'a> {
         Ok(incomplete)
     }
 
-    /// Does something with members of groups, with many at the same time; yields those for which it was not done.
-    /// Members on nodes that are away are not waited for, but what was begun for them goes on.
+    /// Runs an operation on many members concurrently and returns those for which it did not complete. Does not wait
+    /// for members on unreachable nodes, but operations already started for them continue.
     pub(crate) async fn for_members<Work, Run>(
         self,
         members: impl Iterator<Item = (Rc<PartitionRow>, Seat)>,
@@ -91,12 +90,12 @@ impl<'a> GroupController<'a> {
             self.runtime.spawn(async move {
                 let _end = control.begin_work();
                 let _one = control.groups().permit().await;
-                // The node may have gone away while others had their turn.
+                // The node may have become unreachable while this was queued.
                 let done = match control.is_away(node) {
                     true => Err(StepError::Away(node)),
                     false => run.await,
                 };
-                // Nobody may be waiting any more.
+                // The receiver may be gone.
                 let _ = tell.send((member, done));
             });
         }
@@ -118,7 +117,7 @@ impl<'a> GroupController<'a> {
         left
     }
 
-    /// Makes the members that could not be made when their tables were created.
+    /// Creates the replicas that could not be created with their tables.
     pub(crate) fn complete_in_background(self, reign: Reign) {
         let work = move |control: Rc<Control>| async move {
             control.at_leisure(control.groups().complete(reign)).await
@@ -130,12 +129,12 @@ impl<'a> GroupController<'a> {
         let mut rows = self.catalogue.partitions().await?;
         rows.retain(|row| !row.unmade.is_empty());
         let groups = rows.iter().map(|row| self.complete_group(reign, row));
-        // One group that waits holds up no other.
+        // One blocked group delays no other.
         at_most(GROUPS_AT_ONCE, groups).await.into_iter().find(Result::is_err).unwrap_or(Ok(()))
     }
 
-    /// Makes the members that a group still lacks. Nobody removes the group meanwhile: if a member was there and has just
-    /// been dropped, another one under its number would know nothing of what it has promised.
+    /// Creates a group's missing replicas. The group cannot be removed meanwhile: recreating a just-dropped replica
+    /// under the same id would lose its Paxos promises.
     pub(crate) async fn complete_group(self, reign: Reign, row: &PartitionRow) -> Result<(), StepError> {
         let hold = self.hold(row.id, None);
         let hold = Rc::new(hold.ok_or_else(|| waiting(row, "its membership is changing"))?);
@@ -143,7 +142,7 @@ impl<'a> GroupController<'a> {
         let Some(row) = self.catalogue.partition_row(row.id).await?.map(Rc::new) else { return Ok(()) };
         let unmade = founders_of(&row).filter(|(row, one)| row.unmade.contains(&one.member));
         let make_held = |control: Rc<Control>, row: Rc<PartitionRow>, seat| {
-            // What is begun for a node that goes away goes on when nobody waits for it any more.
+            // An operation on a node that becomes unreachable outlives its caller.
             let hold = Rc::clone(&hold);
             async move {
                 let _hold = hold;
@@ -159,8 +158,8 @@ impl<'a> GroupController<'a> {
         left.pop().map_or(Ok(()), |(_, error)| Err(error))
     }
 
-    /// Has the row of a group say no more that these members have to be made. Whoever calls this holds the group, so
-    /// that a row which is removed does not come back.
+    /// Removes these members from the row's list of uncreated replicas. The caller holds the group lock, so a deleted
+    /// row is not resurrected.
     pub(crate) async fn strike_unmade(
         self,
         reign: Reign,
@@ -175,12 +174,12 @@ impl<'a> GroupController<'a> {
         Ok(())
     }
 
-    /// Makes one member of a partition's group, unless somebody else has led the catalogue since the reign began.
+    /// Creates one replica of a partition, unless the catalogue's leader term has ended.
     async fn make_member(self, reign: Reign, row: &PartitionRow, seat: &Seat) -> Result<(), StepError> {
         let row_now = PartitionRow { unmade: Vec::new(), ..row.clone() };
         let stored = encode_item(&row_now.to_attributes());
-        // Only who leads the catalogue can read this. In a later reign the member may have been dropped, and another one
-        // under its number would know nothing of what it has promised.
+        // Only the catalogue leader can perform this read. A later term may have dropped the replica, and recreating it
+        // under the same id would lose its Paxos promises.
         let known = self.catalogue.node(seat.place.node).await?;
         self.catalogue.check(reign)?;
         if seat.place == self.control.own {
@@ -198,9 +197,9 @@ impl<'a> GroupController<'a> {
         Ok(self.control.members.make_member(seat.place, &order).await?)
     }
 
-    /// Drops one member of a partition's group, whichever is there by now, and what a split may have made of it. If it
-    /// knows of later members than the row, only the row follows, and the drop has to be repeated: without this member,
-    /// nobody might lead the group and report them.
+    /// Drops whichever replica of a partition is on a shard, and any children split from it. If it knows a newer
+    /// membership than the row, only the row is updated and the drop must be retried: without this replica the group
+    /// might have no leader to report that membership.
     pub(crate) async fn drop_member(
         self,
         reign: Reign,
@@ -214,7 +213,7 @@ impl<'a> GroupController<'a> {
             return Err(waiting(row, "its membership has changed"));
         }
         self.drop_at(seat.place, row.id, row.generation).await?;
-        // Without the whole, nothing is split there any more.
+        // With the parent dropped, no further split can happen there.
         for half in row.split.iter().flat_map(|split| [split.left, split.right]) {
             self.drop_at(seat.place, half, ANY_GENERATION).await?;
         }
@@ -234,7 +233,7 @@ impl<'a> GroupController<'a> {
         Ok(self.control.members.drop_member(at, &order).await?)
     }
 
-    /// What the member of a partition on a shard says of itself, if there is a whole one.
+    /// The state of a partition's replica on a shard, if an intact one exists.
     pub(crate) async fn state_at(
         self,
         at: Place,
@@ -259,9 +258,9 @@ pub(super) fn members_of(row: &Rc<PartitionRow>) -> impl Iterator<Item = (Rc<Par
     row.replicas.clone().into_iter().map(move |seat| (Rc::clone(&row), seat))
 }
 
-/// The members that a group began with and still has. Only these are made from here: the leader of the group has each
-/// later one made, once ([`reconfiguration`](crate::agent::reconfiguration)). If that one is gone from its shard, another one under its
-/// number would know nothing of what it has promised, and the group might count it.
+/// The group's remaining initial members. The control plane creates only these; the group's leader creates each later
+/// member exactly once ([`reconfiguration`](crate::agent::reconfiguration)). Recreating a lost one under the same id
+/// would lose its Paxos promises while the group might still count its vote.
 fn founders_of(row: &Rc<PartitionRow>) -> impl Iterator<Item = (Rc<PartitionRow>, Seat)> + use<> {
     members_of(row).filter(|(row, one)| row.founders.contains(one))
 }

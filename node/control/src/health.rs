@@ -1,7 +1,7 @@
-//! Cluster health: which replicas do not count as copies, and which background jobs keep failing.
+//! Cluster health: which replicas are out of sync, and which background jobs keep failing.
 //!
-//! Each shard's [`Monitor`] samples its replicas and jobs once per second and adds the result to the shard's report. The
-//! catalogue's leader keeps the latest result of each shard, and the census of copies consults them.
+//! Each shard's [`Monitor`] samples its replicas and jobs once per second and adds the result to the shard's report.
+//! The catalogue leader keeps each shard's latest result for the replica census.
 
 pub(crate) mod census;
 mod lag;

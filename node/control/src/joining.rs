@@ -1,7 +1,7 @@
-//! What a node does to belong to its cluster: it registers, and has those members replaced that its damaged log may have
-//! forgotten. It asks the control plane for both, again and again until that is done.
+//! Joining the cluster: a node registers, and requests replacements for replicas that its damaged WAL may have lost.
+//! Both control plane requests are retried until they succeed.
 //!
-//! Whoever calls says how a shard is asked.
+//! The caller supplies the transport.
 
 use crate::ControlError;
 use crate::limits::{DROP_AGAIN_AFTER, REGISTER_PATIENCE, REGISTER_PAUSE, REGISTER_REMINDER, REJOIN_PAUSE};
@@ -9,26 +9,26 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Place;
 use evenkeel_partition::{BrokenCopy, Job, Shard};
 
-/// What has become of a request to register a node.
+/// The result of a registration request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Registration {
-    /// The cluster knows the node.
+    /// The node is registered.
     Done,
-    /// The cluster does not take the node in.
+    /// The cluster rejects the node.
     Refused(Rejected),
-    /// Another shard has to be asked: this one, if it is named.
+    /// Redirect to another shard, with its address if known.
     Elsewhere(Option<Place>),
-    /// There is no answer.
+    /// No response.
     Silent,
 }
 
-/// Why the cluster does not take a node in.
+/// Why the cluster rejects a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct Rejected {
-    /// In words for a person.
+    /// The human-readable reason.
     pub reason: String,
-    /// Whether the node was removed or replaced: then it never belongs to the cluster again.
+    /// Whether the node was removed or replaced, and so can never rejoin.
     pub is_removed: bool,
 }
 
@@ -44,11 +44,11 @@ impl From<Result<(), ControlError>> for Registration {
     }
 }
 
-/// Asks the holders of partition 0, those on the own node first, until one of them leads and has taken note of the
-/// node. If that takes long, `waits` is told now and then who does not answer.
+/// Tries the replicas of partition 0, local ones first, until the leader has registered the node. If that takes long,
+/// periodically calls `waits` with the unreachable ones.
 ///
 /// # Errors
-/// Why the cluster does not take the node in.
+/// The cluster rejects the node.
 pub async fn register<R: Runtime, Asking: Future<Output = Registration>>(
     runtime: &R,
     own: Place,
@@ -82,13 +82,13 @@ pub async fn register<R: Runtime, Asking: Future<Output = Registration>>(
     }
 }
 
-/// Whether other members of its group have what a copy lacks.
+/// Whether other members of the group have the data that a broken replica lacks.
 fn has_others(copy: &BrokenCopy) -> bool {
     copy.member.is_some() && !copy.is_only
 }
 
-/// Resolves when every member that belongs on this shard is whole, except for partitions with no other copy.
-/// `is_seen_to` asks the leader of the catalogue whether that is so, which also has it replace those that are not.
+/// Resolves when every replica assigned to this shard is intact, except for single-replica partitions. `is_seen_to`
+/// checks that with the catalogue leader, which also triggers the replacements.
 pub async fn replace_lost<D: Disk, R: Runtime, Asking: Future<Output = bool>>(
     runtime: &R,
     shard: &Shard<D, R>,
@@ -100,7 +100,7 @@ pub async fn replace_lost<D: Disk, R: Runtime, Asking: Future<Output = bool>>(
             continue;
         }
         shard.forget_no_more();
-        // The catalogue does not know the broken copies that are still here.
+        // The remaining broken replicas are not in the catalogue.
         for copy in shard.broken().into_iter().filter(has_others) {
             let dropped = shard.drop_partition(copy.id, copy.generation, copy.member).await;
             let dropped = dropped.map_err(|error| format!("dropping a damaged replica: {error}"));

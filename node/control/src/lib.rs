@@ -1,29 +1,28 @@
-//! The control plane. It creates, changes and deletes tables, and runs beside the member that leads partition 0.
+//! The control plane. It creates, updates and deletes tables, and runs with the leader of partition 0.
 //!
-//! The catalogue is the plan, and the shards follow it. Creating a table writes its partitions' rows, then its own row
-//! as CREATING; that row is the point of no return. A task then tells the shards, and turns the row ACTIVE once a
-//! majority of each partition's members is made. The missing members are noted in the partition's row, and made when
-//! their nodes are back. Deleting turns the row DELETING, tells the shards, and removes the rows once a majority of
-//! each partition's members is dropped. Every step may be repeated, and each new leader finishes what was left half
-//! done. Some partition rows have no table: those of members that were away, and those from a crash before the point of
-//! no return. They are swept.
+//! The catalogue holds the desired state, and shards are reconciled with it. Creating a table writes its partition
+//! rows, then its own row as CREATING, which is the commit point. A task then creates the replicas and sets the row to
+//! ACTIVE once each partition has a majority. Missing replicas are recorded in the partition row and created when their
+//! nodes return. Deletion sets the row to DELETING, drops the replicas, and removes the rows once a majority of each
+//! partition is dropped. Every step is idempotent, and each new leader resumes unfinished work. Partition rows without
+//! a table, left by unreachable replicas or by a crash before the commit point, are garbage-collected.
 //!
-//! CreateTable and DeleteTable answer when the work is done, or after a while if it takes longer; the work goes on
-//! then. A node that is away holds up neither.
+//! CreateTable and DeleteTable respond on completion or after a timeout, in which case the work continues. An
+//! unreachable node blocks neither.
 //!
-//! Partitions are split as their leaders wish (`splits/requests.rs`, `splits.rs`).
+//! Partitions are split at their leaders' request (`splits/requests.rs`, `splits.rs`).
 //!
-//! A table can begin with content from an archive (`restores.rs`). For that, and for backups, the archive has to have all
-//! its partitions as of one time (`backups/restore_points.rs`, `backups.rs`).
+//! A table can be restored from an archive (`restores.rs`). Restores and backups need all its partitions archived as of
+//! one time (`backups/restore_points.rs`, `backups.rs`).
 //!
-//! What partitions do besides keeping items stands in the row of their table too (`tables/validation/features.rs`). A global index is a hidden
-//! table, which is made, filled and deleted in steps (`tables/indexes.rs`).
+//! Table features are stored in the table row too (`tables/validation/features.rs`). A global index is a hidden table
+//! that is created, backfilled and deleted in steps (`tables/indexes.rs`).
 //!
-//! Changes are made in turns (`catalogue/locks.rs`), each within one reign. No turn is held while shards are told. If the control
-//! plane is down, reads and writes go on.
+//! Changes are made under locks (`catalogue/locks.rs`), each within one leader term. No lock is held during calls to
+//! shards. Reads and writes continue while the control plane is down.
 //!
-//! This crate decides, and knows no socket: it reaches members on other shards by the trait [`Members`], those on its
-//! own shard by the functions of [`orders`], and has time and randomness from the `Runtime`.
+//! This crate uses no sockets. It reaches remote replicas through the [`Members`] trait and local ones through
+//! [`orders`], and gets time and randomness from the `Runtime`.
 
 mod agent;
 mod background;
@@ -75,10 +74,10 @@ pub enum ControlError {
     /// The request is malformed.
     #[error("{0}")]
     Invalid(String),
-    /// There is a table of this name.
+    /// The table already exists.
     #[error("table {0} already exists")]
     Exists(String),
-    /// There is no table of this name.
+    /// The table does not exist.
     #[error("table {0} does not exist")]
     NotFound(String),
     /// The table is being created or deleted.
@@ -86,22 +85,22 @@ pub enum ControlError {
     InUse {
         /// The table.
         name: String,
-        /// What it is in the middle of.
+        /// Its current status.
         status: TableStatus,
     },
-    /// One of the table's global indexes is being made or deleted.
+    /// One of the table's global indexes is being created or deleted.
     #[error("an index of table {0} is being created or deleted; wait for that to finish")]
     IndexUnderWay(String),
-    /// There is a user of this name.
+    /// The user already exists.
     #[error("user {0} already exists")]
     UserExists(String),
-    /// There is no user of this name.
+    /// The user does not exist.
     #[error("user {0} does not exist")]
     UserNotFound(String),
     /// Deletion protection is on.
     #[error("table {0} is protected against deletion")]
     Protected(String),
-    /// A node has come with a disk that is not the one on record.
+    /// A node's disk differs from the registered one.
     #[error(
         "node {0} is registered with a different disk, whose Paxos promises are lost. Give the node a fresh \
          id, an empty directory and `replaces = {0}`"
@@ -118,26 +117,26 @@ pub enum ControlError {
         /// What it is needed for, and what to do about that.
         reason: String,
     },
-    /// A node that was removed is to be used again.
+    /// An attempt to reuse a removed node.
     #[error(
         "node {0} was permanently removed from the cluster; give the machine a fresh id and an empty directory"
     )]
     Removed(NodeId),
-    /// A node that another one has replaced is to be used again.
+    /// An attempt to reuse a replaced node.
     #[error("node {node} was permanently replaced by node {heir}")]
     Replaced {
         /// The node.
         node: NodeId,
-        /// The one in its place.
+        /// Its replacement.
         heir: NodeId,
     },
-    /// The cluster cannot do this.
+    /// The cluster does not support the operation.
     #[error("{0}")]
     Unsupported(String),
-    /// It takes longer than the caller waits. The next attempt goes on from there.
+    /// The operation outlasted the caller's timeout. A retry resumes it.
     #[error("{0}")]
     UnderWay(String),
-    /// A row of the catalogue cannot be understood.
+    /// A catalogue row cannot be decoded.
     #[error("the catalogue's row {key} cannot be read: {reason}")]
     Malformed {
         /// Which row.
@@ -153,34 +152,34 @@ pub enum ControlError {
     Read(#[from] ReadError),
 }
 
-/// Why a shard did not do what the catalogue says.
+/// Why a shard could not be reconciled with the catalogue.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum StepError {
-    /// Another shard could not be told.
+    /// A call to another shard failed.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// This shard could not do it.
+    /// The operation failed on this shard.
     #[error(transparent)]
     Local(#[from] CreateError),
     /// The catalogue could not be read or written.
     #[error(transparent)]
     Catalogue(#[from] ControlError),
-    /// A node has not registered yet, so nobody knows its disk.
+    /// A node has not registered yet, so its disk is unknown.
     #[error("node {0} has not registered yet")]
     Unregistered(NodeId),
-    /// A node is away.
+    /// A node is unreachable.
     #[error("node {0} is unreachable")]
     Away(NodeId),
-    /// Half of the founders of a new group can never be made.
+    /// Half of a new group's initial members can never be created.
     #[error("partition {0} lost its replicas during creation")]
     Lost(PartitionId),
     /// A group has not caught up with the catalogue yet.
     #[error("{0}")]
     Waiting(String),
-    /// The archive does not give a partition its first content.
+    /// The archive cannot supply a partition's initial data.
     #[error("{0}")]
     NoContent(String),
 }
 
-/// Resolves when work in the background is done; with an error if another leader has to finish it.
+/// Resolves when a background task completes, or with an error if another leader must finish it.
 type Finished = oneshot::Receiver<()>;

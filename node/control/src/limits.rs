@@ -3,165 +3,165 @@
 use evenkeel_paxos::MEMBERS_MAX;
 use std::time::Duration;
 
-/// Pause between two tries at the same step.
+/// Delay between retries of a step.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// If all partitions are gone through at each try, the pause is at least this long for each of them. Reading a row takes
-/// some microseconds, so the core has time for others, however often that is repeated.
+/// Minimum retry delay per partition for steps that scan all partitions. Reading a row takes a few microseconds, so
+/// retries never monopolize the core.
 pub const RETRY_PAUSE_A_PARTITION: Duration = Duration::from_micros(100);
-/// Most tables whose groups are made or dropped at the same time.
+/// Maximum tables whose groups are created or dropped concurrently.
 pub const TABLES_AT_ONCE: usize = 32;
-/// Most members that are made, dropped or told something at the same time, by all work together.
+/// Maximum in-flight requests to replicas, across all tasks.
 pub const MEMBERS_AT_ONCE: usize = 256;
-/// Groups that are looked at or changed at the same time by one piece of work.
+/// Groups that one task queries or changes concurrently.
 pub const GROUPS_AT_ONCE: usize = 64;
-/// Most partitions a table is created with.
+/// Maximum initial partitions of a table.
 pub const PARTITIONS_AT_CREATION_MAX: usize = 64;
-/// How long a group is waited for that has no leader yet; longer than an election takes.
+/// How long to wait for a group to have a leader; longer than an election.
 pub const LEADER_PATIENCE: Duration = Duration::from_secs(1);
-/// Polling interval for nodes that go away while their members are waited for.
+/// Interval of node liveness checks while waiting for replicas.
 pub const AWAY_LOOK_PAUSE: Duration = Duration::from_millis(100);
-/// How often a shard looks after the groups that it leads while another core has failed.
+/// How often a shard checks the groups it leads while another core has failed.
 pub const MEMBERS_LOOKED_AT_EVERY: Duration = Duration::from_millis(250);
-/// A member that has been silent for this long has a log replica stand in for it.
+/// A member unreachable for this long is replaced with a log replica.
 pub const MEMBER_LOST_AFTER: Duration = Duration::from_secs(2);
-/// Most log replicas that one shard has made at the same time.
+/// Maximum log replicas that one shard creates concurrently.
 pub const STAND_INS_AT_ONCE: usize = 128;
-/// Pause after a change of members that has failed; each further failure doubles it.
+/// Backoff after a failed membership change; doubles with each failure.
 pub const CHANGE_AGAIN_AFTER: Duration = Duration::from_millis(500);
-/// Longest such pause.
+/// Upper limit of that backoff.
 pub const CHANGE_AGAIN_AFTER_MAX: Duration = Duration::from_secs(30);
-/// Pause before a leader looks whether its group has taken a new member in; it doubles.
+/// Initial interval at which a leader polls for a new member's admission; it doubles.
 pub const JOIN_LOOK_PAUSE: Duration = Duration::from_millis(5);
-/// Longest such pause.
+/// Upper limit of that interval.
 pub const JOIN_LOOK_PAUSE_MAX: Duration = Duration::from_millis(250);
-/// A new member that has been silent for this long is given up.
+/// A new member unreachable for this long is abandoned.
 pub const JOIN_SILENCE_MAX: Duration = Duration::from_secs(5);
-/// How often a leader asks whether a new member that takes long is still there.
+/// How often a leader checks that a slow new member still exists.
 pub const JOIN_ASKED_EVERY: Duration = Duration::from_secs(5);
-/// How long a leader makes no log replicas on a node that could not be reached.
+/// How long a leader avoids an unreachable node for log replicas.
 pub const NODE_AVOIDED_FOR: Duration = Duration::from_secs(10);
-/// A copy that has found no room on a shard is not made there for so long, whoever orders it. The order is given up
-/// within seconds, and the next plan names another place.
+/// How long a replica is not recreated on a shard where it ran out of space, regardless of the requester. The command
+/// fails within seconds, and the next plan picks another shard.
 pub const FULL_SHARD_AVOIDED_FOR: Duration = Duration::from_secs(300);
-/// A copy that is back ends the making of another one once in this time. It may not be taken in, for instance because its
-/// shard refuses that, and then the other one must come to its end: an hour is enough for the largest partition.
+/// A returning replica may preempt a rebuild once per this period. Its readmission may fail, for example if its shard
+/// rejects it, and then the rebuild must be able to finish. An hour suffices for the largest partition.
 pub const OVERTAKES_AGAIN_AFTER: Duration = Duration::from_secs(3600);
-/// How often members that their groups do not count ask what becomes of them.
+/// How often orphaned replicas poll their leaders.
 pub const STRANGERS_ASK_EVERY: Duration = Duration::from_secs(1);
-/// Most of them that ask at the same time.
+/// Maximum concurrent orphan polls.
 pub const STRANGERS_AT_ONCE: usize = 32;
-/// In each such round, so many of the other members make sure that they still count.
+/// Other replicas that verify their membership in each round.
 pub const MEMBERS_IN_TURN: usize = 4;
-/// How long each of them waits for an answer. It has its turn again.
+/// Timeout of a membership check. It is retried in a later round.
 pub const MEMBER_ANSWERS_WITHIN: Duration = Duration::from_millis(500);
-/// A copy that waits to be taken back where the next log replica would come has so much time to come back early.
+/// Time allowed for the early readmission of an orphan on the shard chosen for the next log replica.
 pub const COPY_RETURNS_WITHIN: Duration = Duration::from_secs(5);
-/// If that was not enough, a log replica takes its place, and does not wait for the copy again for so long.
+/// If that expires, a log replica replaces the orphan and does not wait for it again for this long.
 pub const COPY_SPARED_AGAIN_AFTER: Duration = Duration::from_secs(60);
-/// Members that may have missed that they are none are looked for once in so many rounds of that.
+/// Rounds between scans for replicas that may have missed their removal.
 pub const FORLORN_ROUNDS: u64 = 5;
-/// A member that may have missed it for this long asks too.
+/// A replica that has been an orphan candidate for this long starts polling too.
 pub const FORLORN_AFTER: Duration = Duration::from_secs(30);
-/// A log replica that is not taken in after this time is given up. It may wait for a member that only another change would
-/// bring back.
+/// A log replica not admitted within this time is abandoned. It may be waiting for a member that only another change
+/// can restore.
 pub const STAND_IN_JOINS_WITHIN: Duration = Duration::from_secs(30);
-/// If a follower has lacked the same entries for this long, its leader asks whether it is there at all.
+/// After a follower has stalled for this long, its leader checks that it exists.
 pub const MISSING_AFTER: Duration = Duration::from_secs(30);
-/// Pause before the leader of a group is given the same order again; it doubles.
+/// Backoff before resending a command to a group's leader; it doubles.
 pub const ORDER_AGAIN_AFTER: Duration = Duration::from_millis(50);
-/// Longest such pause.
+/// Upper limit of that backoff.
 pub const ORDER_AGAIN_AFTER_MAX: Duration = Duration::from_secs(1);
-/// An order that has failed so often is given up. The next plan may name another place.
+/// A command is abandoned after this many failures. The next plan may pick another shard.
 pub const ORDER_FAILURES_MAX: u32 = 12;
-/// A member that could not take the lead of its group is not asked for so long, unless nobody else could lead.
+/// How long a member is skipped after a failed leadership transfer, unless no other can lead.
 pub const LEAD_AGAIN_AFTER: Duration = Duration::from_secs(60);
-/// Most partitions that are being split at the same time. Those that have to wait for something else do not count.
+/// Maximum concurrent splits, excluding blocked ones.
 pub const SPLITS_AT_ONCE: usize = 4;
-/// A table gets no more than so many partitions for each shard of the cluster because of its traffic. More would not
-/// spread it any further.
+/// Load-based splits stop when a table has this many partitions per shard in the cluster. More would not spread the
+/// load further.
 pub const PARTITIONS_A_SHARD_MAX: usize = 8;
-/// A split that was tried in vain so often has to wait for something else, such as a lost copy.
+/// After this many failed attempts a split counts as blocked, for example by a lost replica.
 pub const SPLIT_WAITS_AFTER: u32 = 12;
-/// How long a lost copy is waited for whose node is up. Its leader takes it back when the node has been well for a while,
-/// and that while is longer after each relapse.
+/// How long to wait for a lost replica whose node is up. Its leader readmits it after a period of stability that grows
+/// with each relapse.
 pub const COPY_EXPECTED_FOR: Duration = Duration::from_secs(300);
-/// Most days for which a table can be restored to any second.
+/// Maximum point-in-time recovery window, in days.
 pub const RECOVERY_DAYS_MAX: u16 = 35;
-/// A table can be restored up to this long ago: clocks differ.
+/// The latest restorable time lags by this much, to allow for clock skew.
 pub const RESTORABLE_BEFORE: Duration = Duration::from_secs(1);
-/// How long the archive may take to have all partitions of a table as of one time. Then another time is chosen.
+/// Timeout for archiving all partitions of a table up to one time. After it, a new time is picked.
 pub const ARCHIVED_WITHIN: Duration = Duration::from_secs(300);
-/// How often nodes are asked whether the object store of their archive does its work.
+/// How often nodes are polled for the health of their object store.
 pub const ARCHIVE_ASKED_EVERY: Duration = Duration::from_secs(5);
-/// How often the control plane looks how far the restore of a table is.
+/// How often the control plane polls the progress of a restore.
 pub const RESTORE_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
-/// Most restores that have failed and whose reasons are remembered.
+/// Maximum failed restores whose reasons are retained.
 pub const RESTORES_FAILED_MAX: usize = 10;
-/// How often the control plane looks at the cluster to heal it.
+/// Interval of the repair loop.
 pub const HEAL_EVERY: Duration = Duration::from_secs(1);
-/// How often it does so while nothing changes and nothing is missing.
+/// Its interval while the cluster is stable and fully replicated.
 pub const HEAL_EVERY_AT_REST: Duration = Duration::from_secs(30);
-/// One part in this many of the time goes into that, however many partitions there are.
+/// Planning uses at most 1/N of the time, regardless of the partition count.
 pub const PART_TO_PLAN: u32 = 20;
-/// Most groups in one plan. A plan is made in one piece, and nobody else has the core meanwhile.
+/// Maximum groups per plan. Planning does not yield the core.
 pub const GROUPS_PLANNED_MAX: usize = 20_000;
-/// Most steps of plans that are taken at the same time.
+/// Maximum concurrent placement steps.
 pub const STEPS_AT_ONCE: usize = 256;
-/// Pause before a node tries again to register, if nobody has taken note.
+/// Delay before a node retries its registration.
 pub const REGISTER_PAUSE: Duration = Duration::from_millis(200);
-/// How long a node waits to be taken in before it says whom it is waiting for.
+/// How long a node waits for registration before reporting which nodes it is waiting for.
 pub const REGISTER_PATIENCE: Duration = Duration::from_secs(3);
-/// Pause before it says that again.
+/// Interval at which it repeats that message.
 pub const REGISTER_REMINDER: Duration = Duration::from_secs(60);
-/// Pause before a shard asks again for replacements of lost members.
+/// Delay before a shard repeats its request to replace lost replicas.
 pub const REJOIN_PAUSE: Duration = Duration::from_millis(500);
-/// Pause after a copy that nobody needs could not be dropped.
+/// Delay before retrying to drop an unneeded replica.
 pub const DROP_AGAIN_AFTER: Duration = Duration::from_secs(2);
-/// A node that has been silent for this long is suspect.
+/// A node without a heartbeat for this long is suspect.
 pub const NODE_SUSPECT_AFTER: Duration = Duration::from_secs(2);
-/// A node that has been silent for this long is down.
+/// A node without a heartbeat for this long is down.
 pub const NODE_DOWN_AFTER: Duration = Duration::from_secs(10);
-/// How often the control plane looks at what nodes have reported.
+/// How often the control plane evaluates heartbeats.
 pub const NODES_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
-/// How often a shard reports.
+/// A shard's heartbeat interval.
 pub const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// Pause before a shard that nobody has heard yet reports again.
+/// The heartbeat interval until the first acknowledgement.
 pub const REPORT_SOON: Duration = Duration::from_millis(100);
-/// How long a shard waits for the answer to a report before it tells the next holder of the catalogue.
+/// Heartbeat timeout, after which a shard tries the next catalogue replica.
 pub const REPORT_PATIENCE: Duration = Duration::from_secs(1);
 /// Requests are averaged over about this long, so that short peaks move no data.
 pub const TRAFFIC_AVERAGED_OVER: Duration = Duration::from_secs(120);
-/// Most groups with new members in one report.
+/// Maximum groups with changed membership per report.
 pub const GROUPS_CHANGED_MAX: usize = 128;
-/// Most other groups in one report.
+/// Maximum other groups per report.
 pub const GROUPS_IN_TURN_MAX: usize = 16;
-/// Most partitions that are named as endangered.
+/// Maximum partitions listed as at risk.
 pub const ENDANGERED_MAX: usize = 10;
-/// One part in this many of the time goes into counting copies, however many partitions there are.
+/// The replica census uses at most 1/N of the time, regardless of the partition count.
 pub const PART_TO_COUNT: u32 = 20;
-/// Pause that gives other tasks of the core their turn.
+/// Sleep that yields the core to other tasks.
 pub const TURN_PAUSE: Duration = Duration::from_micros(20);
-/// Most rows of the catalogue that are taken apart before other tasks have their turn.
+/// Maximum catalogue rows decoded before yielding.
 pub const ROWS_AT_ONCE: usize = 32;
-/// So much of the catalogue is read in one piece for a map. Taking it in keeps the core for less than a millisecond.
+/// Size of one catalogue read for the metadata map. Applying it takes less than a millisecond.
 pub const COPY_READ_BYTES_MAX: usize = 32 * 1024;
-/// Most changed rows of the catalogue that are noted for its map. Their keys take some ten megabytes. If there are more, all
-/// rows are read anew. So these must be as many as may change while that goes on.
+/// Maximum changed catalogue keys tracked for the map, on the order of ten megabytes. Overflow forces a full reload, so
+/// this must cover the changes during one.
 pub const KEYS_NOTED_MAX: usize = 128 * 1024;
-/// How often a map looks whether there is a copy of the catalogue to follow.
+/// How often the map updater checks for a local catalogue replica.
 pub const COPY_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
-/// Pause before a map waits for the next changes of another one. Tables are made in several steps within this time.
+/// Delay before the next long poll of another map. It batches the steps of a table creation.
 pub const MAP_PAUSE: Duration = Duration::from_millis(20);
-/// The same while somebody must be sure to know every table: the other map may be behind for a moment.
+/// That delay while a caller needs an up-to-date map: the other map may lag briefly.
 pub const MAP_PAUSE_MIN: Duration = Duration::from_millis(1);
-/// How often each node is asked what it leads. Clients that meet a former leader are told of the new one at once, so
-/// this need not be soon; it is as often as cores take note of what they lead.
+/// How often each node is polled for the groups it leads; matches how often cores publish them. It need not be fast,
+/// because a former leader redirects clients immediately.
 pub const LED_ASKED_EVERY: Duration = Duration::from_millis(500);
-/// Most groups in the answer to that.
+/// Maximum groups per response to that poll.
 pub const LED_TOLD_MAX: usize = 64;
-/// Most of them that are there because they have changed. The others have their turns.
+/// Maximum changed groups among them. The rest are included in rotation.
 pub const LED_NEWS_MAX: usize = 56;
-/// How often the words of leaders are compared with another map.
+/// How often route versions are compared with another map.
 pub const WORDS_COMPARED_EVERY: Duration = Duration::from_secs(5);
 
 const _: () = assert!(LED_NEWS_MAX < LED_TOLD_MAX, "groups have their turns even if everything changes");

@@ -1,7 +1,6 @@
-//! The way from the control plane to the members of groups on other shards.
+//! The control plane's RPC interface to replicas on other shards.
 //!
-//! A node sends requests over its connections. Whoever receives one carries it out by the functions of
-//! [`orders`](crate::orders).
+//! A node sends requests over its connections, and the receiver executes them through [`orders`](crate::orders).
 
 use evenkeel_model::{PartitionId, Place};
 use evenkeel_partition::Membership;
@@ -17,13 +16,13 @@ use std::pin::Pin;
 /// Why a call to another shard failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CallError {
-    /// Nobody has said where the shard is.
+    /// The shard's address is unknown.
     #[error("{place} is not known to be part of the cluster")]
     Unknown {
         /// The shard.
         place: Place,
     },
-    /// The connection could not be made, or was lost before the answer.
+    /// The connection failed, or was lost before the response.
     #[error("{place} cannot be reached: {reason}")]
     Unreachable {
         /// The shard.
@@ -31,32 +30,32 @@ pub enum CallError {
         /// What happened.
         reason: String,
     },
-    /// The shard is carrying an order out, or cannot begin yet.
+    /// The shard is executing the command, or cannot start it yet.
     #[error("{place} is not done yet: {message}")]
     UnderWay {
         /// The shard.
         place: Place,
-        /// How far it is, or why it cannot begin.
+        /// Its progress, or why it cannot start.
         message: String,
     },
-    /// The shard answered with a refusal.
+    /// The shard rejected the request.
     #[error("{place} refused: {message}")]
     Refused {
         /// The shard.
         place: Place,
-        /// What it said.
+        /// Its error message.
         message: String,
     },
 }
 
-/// What a member says of itself.
+/// A replica's self-reported state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberState {
-    /// Which one it is.
+    /// Its member id.
     pub member: MemberId,
-    /// Whether it is sure that it leads.
+    /// Whether it holds the leader lease.
     pub leased: bool,
-    /// How many items it holds; an estimate, and 0 if it keeps only the log.
+    /// The estimated item count; 0 for a log replica.
     pub items: u64,
     /// The greatest timestamp in its log.
     pub timestamp: evenkeel_model::Timestamp,
@@ -64,68 +63,67 @@ pub struct MemberState {
     pub members: Membership,
 }
 
-/// The answer of another shard, once it is there. It comes within a limited time, or is an error.
+/// The future of another shard's response. It resolves or fails within a bounded time.
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, CallError>> + 'a>>;
 
-/// Has members on other shards made, dropped and replaced, and asks them. Each order may be repeated. An order that
-/// takes long is refused until it is carried out, and goes on meanwhile.
+/// Creates, drops, replaces and queries replicas on other shards. Commands are idempotent. A long-running command
+/// continues in the background and returns an error until it completes.
 pub trait Members {
-    /// Has a member made; durable when the answer comes.
+    /// Creates a replica; durable on response.
     fn make_member<'a>(&'a self, at: Place, order: &'a CreatePartition<'a>) -> Reply<'a, ()>;
 
-    /// Has a member dropped with all it holds; durable when the answer comes.
+    /// Drops a replica and its data; durable on response.
     fn drop_member<'a>(&'a self, at: Place, order: &'a DropPartition) -> Reply<'a, ()>;
 
-    /// Has the leader of a group put a new member in the place of another. Refused until that is done.
+    /// Requests that a group's leader replace a member. Fails until complete.
     fn replace_member<'a>(&'a self, at: Place, order: &'a ReplaceMember) -> Reply<'a, ()>;
 
-    /// Has the only member of a group take in two more. Refused until that is done.
+    /// Requests that a single-member group add two members. Fails until complete.
     fn grow_group<'a>(&'a self, at: Place, order: &'a GrowGroup) -> Reply<'a, ()>;
 
-    /// Has the leader of a group hand the lead to another member.
+    /// Requests that a group's leader transfer leadership.
     fn pass_lead<'a>(&'a self, at: Place, order: &'a PassLead) -> Reply<'a, ()>;
 
-    /// Has the leader of a group split the partition; yields the rows of the halves. Refused until they are there.
+    /// Requests that a leader split its partition. Returns the children's rows, and fails until they exist.
     fn split_partition<'a>(&'a self, at: Place, order: &'a SplitPartition) -> Reply<'a, Parted>;
 
-    /// Asks the leader of a group what becomes of a member that the group does not count. Refused until the group needs
-    /// nothing of it.
+    /// Polls a group's leader on behalf of an orphaned replica. Fails until the group no longer needs it.
     fn take_back<'a>(&'a self, at: Place, asked: &'a TakeBack) -> Reply<'a, ()>;
 
-    /// Tells the leader of a group the settings of its table; the group has chosen them when the answer comes.
+    /// Sends table settings to a group's leader, which responds once they are chosen.
     fn renew_settings<'a>(&'a self, at: Place, order: &'a RenewSettings) -> Reply<'a, ()>;
 
-    /// Tells the leader of a group what its table has it do; the group has chosen that when the answer comes.
+    /// Sends table features to a group's leader, which responds once they are chosen.
     fn renew_duties<'a>(&'a self, at: Place, order: &'a RenewDuties<'a>) -> Reply<'a, ()>;
 
-    /// Asks the leader of a group about its feed.
+    /// Queries a group's leader for its feed state.
     fn ask_feed<'a>(&'a self, at: Place, asked: &'a AskFeed) -> Reply<'a, FeedState>;
 
-    /// Asks a member what it is; yields nothing if no whole member of the partition is there.
+    /// Queries a replica's state. `None` if the shard has no intact replica of the partition.
     fn ask_member<'a>(&'a self, at: Place, question: &'a PartitionState) -> Reply<'a, Option<MemberState>>;
 
-    /// The present row of a partition, as it is stored in the catalogue; yields nothing if there is none.
+    /// A partition's current catalogue row as a stored item, if any.
     fn partition_row(&self, id: PartitionId) -> Reply<'_, Option<Vec<u8>>>;
 
-    /// Has the leader of a group end a moment, and the archive take everything up to there. Refused until that is done.
+    /// Requests that a group's leader close a time and archive everything up to it. Fails until complete.
     fn archive_up_to<'a>(&'a self, at: Place, order: &'a ArchiveUpTo) -> Reply<'a, ()> {
         let _ = order;
         no_archive(at)
     }
 
-    /// Has a founder of a new group made with content from an archive. Refused until it is there.
+    /// Creates an initial member of a new group from archived data. Fails until it exists.
     fn begin_with_content<'a>(&'a self, at: Place, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
         let _ = order;
         no_archive(at)
     }
 
-    /// Asks a shard what of its log is in the archive.
+    /// Queries how much of a shard's WAL is archived.
     fn ask_archive(&self, at: Place) -> Reply<'_, ArchiveState> {
         no_archive(at)
     }
 }
 
-/// The answer of a shard that keeps no archive.
+/// The response of a shard without an archive.
 fn no_archive<'a, T: 'a>(place: Place) -> Reply<'a, T> {
     Box::pin(ready(Err(CallError::Refused { place, message: "archiving is disabled there".to_owned() })))
 }

@@ -1,12 +1,12 @@
-//! Keeps a map of all tables and partitions true, on each core that answers look-ups or holds the catalogue.
+//! Keeps the map of all tables and partitions current on each core that serves lookups or hosts the catalogue.
 //!
-//! | what | who knows | how the map learns it |
+//! | data | source | mechanism |
 //! |---|---|---|
-//! | which tables, partitions, nodes and users there are | the catalogue | from the copy on this core (`copy.rs`), or else from cores that have one (`holders.rs`) |
-//! | where the members of a partition are, and who leads | its leader | each node is asked what it leads (`words.rs`), and says what all its cores have noted (`led.rs`) |
-//! | what this core has missed of that | other maps | hashes are compared (`words.rs`) |
+//! | tables, partitions, nodes and users | the catalogue | the local replica (`copy.rs`), or else remote ones (`holders.rs`) |
+//! | a partition's members and leader | its leader | each node is polled (`words.rs`) for the groups its cores lead (`led.rs`) |
+//! | missed route updates | other maps | hash comparison (`words.rs`) |
 //!
-//! All of this goes on at a constant rate, whether there are news or not. See `docs/internals/metadata.md`.
+//! All of this runs at a constant rate, whether or not anything changes. See `docs/internals/metadata.md`.
 
 mod copy;
 mod holders;
@@ -31,56 +31,55 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 use words::Heard;
 
-/// The way to the maps and groups of other cores. Each answer comes within a limited time, or is an error.
+/// The RPC client for the maps and groups of other cores. Each call resolves or fails within a bounded time.
 pub trait Sources {
-    /// Asks a core what differs from its map. Nobody learns from himself: if `at` is this core, that is an error.
+    /// Requests the differences from a core's map. Fails if `at` is this core.
     fn compare<'a>(&'a self, at: Place, question: &'a CompareMaps) -> Reply<'a, MapsCompared>;
 
-    /// Asks a node what it leads.
+    /// Polls a node for the groups it leads.
     fn led(&self, at: Place, question: AskLed) -> Reply<'_, Led>;
 
-    /// The slot up to which the leader of the catalogue has applied it: a strong `Range` of one row of partition 0.
-    /// Whoever had to look for the leader tells [`Nodes::hear_of_holder`] where it is.
+    /// The catalogue leader's applied slot, from a strong one-row `Range` on partition 0. An implementation that had to
+    /// search for the leader passes its address to [`Nodes::hear_of_holder`].
     fn latest(&self) -> Reply<'_, Slot>;
 }
 
-/// What has come into a map since the start, beside the rows of the catalogue.
+/// Map updates since startup, excluding catalogue rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeeperCounts {
-    /// Changes of members and leaders that leaders have told.
+    /// Membership and leader changes reported by leaders.
     pub words: u64,
-    /// Entries that differed from other maps and were put right.
+    /// Entries repaired by comparison with other maps.
     pub mended: u64,
 }
 
-/// A map, and what keeps it true.
+/// Owns a map and keeps it current.
 pub struct Keeper<R: Runtime> {
     runtime: R,
     sources: Rc<dyn Sources>,
     nodes: Rc<Nodes>,
     map: RefCell<Map>,
-    /// The slots of the catalogue as of which the rows and the routes of the map hold; 0 as long as some are missing.
+    /// The catalogue slots that the map's rows and routes reflect; 0 while incomplete.
     as_of: Cell<[Slot; 2]>,
-    /// Somebody waits until the map holds as of this slot.
+    /// The slot that a caller is waiting for the map to reach.
     wanted: Cell<Slot>,
     is_closed: Cell<bool>,
-    /// Told whenever something has changed that stands above. Those who wait wake in the order in which they came, so
-    /// that a simulated run repeats itself.
+    /// Notified whenever a field above changes. Waiters wake in FIFO order, which keeps simulations deterministic.
     changes: Notify,
-    /// How often the leader of the catalogue was asked how far it is.
+    /// The number of queries for the catalogue leader's applied slot.
     asked: Cell<u64>,
-    /// Its last answer, with its number.
+    /// The last response, with its sequence number.
     latest: Mutex<(u64, Result<Slot, CallError>)>,
-    /// Where the catalogue is, by the word of its leader.
+    /// The catalogue's location, as reported by its leader.
     catalogue: RefCell<Option<Whereabouts>>,
-    /// Where nodes are, by the rows of the map.
+    /// Node addresses from the map's rows.
     addresses: RefCell<Vec<NodeAddress>>,
     heard: RefCell<HashMap<NodeId, Heard>>,
     counts: Cell<KeeperCounts>,
 }
 
 impl<R: Runtime> Keeper<R> {
-    /// A keeper with an empty map; [`Keeper::run`] fills it.
+    /// Starts with an empty map; [`Keeper::run`] fills it.
     pub fn new(runtime: R, sources: Rc<dyn Sources>, nodes: Rc<Nodes>) -> Keeper<R> {
         Keeper {
             runtime,
@@ -100,15 +99,14 @@ impl<R: Runtime> Keeper<R> {
         }
     }
 
-    /// Keeps the map true until [`Keeper::close`]. `copy` yields the member of partition 0 on this core, if there is
-    /// one now.
+    /// Updates the map until [`Keeper::close`]. `copy` returns this core's current replica of partition 0, if any.
     pub async fn run<D: Disk>(&self, copy: impl Fn() -> Option<Rc<Partition<D, R>>>) {
         let work: [Pin<Box<dyn Future<Output = ()> + '_>>; 3] =
             [Box::pin(self.follow(&copy)), Box::pin(self.hear_leaders()), Box::pin(self.compare_words())];
         unless(self.until(|| self.is_closed.get()), all(work)).await;
     }
 
-    /// Lets the map be as it is from now on.
+    /// Stops updating the map.
     pub fn close(&self) {
         self.is_closed.set(true);
         self.changed();
@@ -119,7 +117,7 @@ impl<R: Runtime> Keeper<R> {
         self.slot() > Slot(0)
     }
 
-    /// The slot of the catalogue as of which the map holds; 0 as long as it is not whole.
+    /// The catalogue slot that the map reflects; 0 while it is incomplete.
     pub fn slot(&self) -> Slot {
         let [rows, routes] = self.as_of.get();
         rows.min(routes)
@@ -130,16 +128,16 @@ impl<R: Runtime> Keeper<R> {
         read(&self.map.borrow())
     }
 
-    /// Waits until the map has all that the catalogue had when this was called. All who wait share one question. While
-    /// nobody can tell, this does not end, so callers limit the time.
+    /// Waits until the map has everything that the catalogue had at the time of the call. Concurrent waiters share one
+    /// query. Blocks while no source is available, so callers need a timeout.
     ///
     /// # Errors
-    /// The leader of the catalogue does not answer, or the keeper was closed.
+    /// The catalogue leader does not respond, or the updater was closed.
     pub async fn until_sure(&self) -> Result<(), CallError> {
         let asked = self.asked.get();
         let mut latest = self.latest.lock().await;
         if latest.0 <= asked {
-            // The question before this one may have been answered before the caller came.
+            // The previous query may have been answered before this call began.
             self.asked.set(self.asked.get() + 1);
             *latest = (self.asked.get(), self.sources.latest().await);
         }
@@ -155,9 +153,8 @@ impl<R: Runtime> Keeper<R> {
         Err(CallError::Unreachable { place, reason: "this core no longer follows the catalogue".to_owned() })
     }
 
-    /// Answers another keeper, who has given this much time for it. A question that waits is answered once something
-    /// differs, or after half of that time. The slot is 0 as long as this map is not whole: then the answer means
-    /// nothing.
+    /// Serves another updater's comparison within its timeout. A long poll returns on the first difference or after
+    /// half the timeout. While this map is incomplete, the slot is 0 and the response must be ignored.
     pub async fn compare(&self, question: &CompareMaps, patience: Duration) -> MapsCompared {
         let answer = || self.map.borrow().compare(question, self.slot());
         let differing = async {
@@ -174,14 +171,14 @@ impl<R: Runtime> Keeper<R> {
         self.runtime.within(patience / 2, differing).await.unwrap_or_else(answer)
     }
 
-    /// What has come in since the start.
+    /// The update counts since startup.
     pub fn counts(&self) -> KeeperCounts {
         self.counts.get()
     }
 
-    /// Follows the copy of the catalogue on this core while it can be read, and others at all other times.
+    /// Follows the local catalogue replica while it is readable, and remote ones otherwise.
     async fn follow<D: Disk>(&self, copy: &impl Fn() -> Option<Rc<Partition<D, R>>>) {
-        // A copy that is behind the map has nothing to tell.
+        // A replica that lags the map is of no use.
         let readable = || copy().filter(|copy| copy.shows_content() && copy.applied() >= self.slot());
         loop {
             match readable() {
@@ -191,7 +188,7 @@ impl<R: Runtime> Keeper<R> {
         }
     }
 
-    /// Waits until something holds that depends on this keeper alone.
+    /// Waits for a condition that depends only on this updater.
     async fn until(&self, holds: impl Fn() -> bool) {
         loop {
             let changed = self.changes.notified();
@@ -206,7 +203,7 @@ impl<R: Runtime> Keeper<R> {
         self.changes.notify_waiters();
     }
 
-    /// The slot of the catalogue as of which a part of the map holds. The words of leaders depend on none.
+    /// The catalogue slot that a part of the map reflects. Route updates from leaders have none.
     fn as_of(&self, part: MapPart) -> Slot {
         let [rows, routes] = self.as_of.get();
         match part {
@@ -216,7 +213,7 @@ impl<R: Runtime> Keeper<R> {
         }
     }
 
-    /// Takes note that a part of the map holds as of a slot.
+    /// Records that a part of the map reflects a slot.
     fn hold(&self, part: MapPart, slot: Slot) {
         let [rows, routes] = self.as_of.get();
         self.as_of.set(match part {

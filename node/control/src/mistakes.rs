@@ -1,13 +1,12 @@
-//! Mistakes that the control plane could make, for the simulator to switch on one at
-//! a time ([`Runtime::errs`]).
+//! Mutants of the control plane, which the simulator enables one at a time ([`Runtime::errs`]).
 //!
 //! [`Runtime::errs`]: evenkeel_host::Runtime::errs
 
 use evenkeel_host::Mistake;
 
-/// A node tells what has changed, and nothing again.
+/// A node reports each change only once.
 pub const TOLD_ONCE: Mistake = Mistake("control: a leader's word that was lost is never told again");
-/// What another map has told is not taken in.
+/// Differences from another map are ignored.
 pub const HASH_NOT_COMPARED: Mistake =
     Mistake("control: a map that differs from another one counts as equal");
 /// A replica of a partition without a catalogue row stays as long as another such replica answers.

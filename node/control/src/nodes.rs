@@ -1,5 +1,5 @@
-//! Where the nodes of the cluster are, and how they are, as far as this shard knows. It learns this from its
-//! configuration, from nodes that have proved who they are, and from the leader of the catalogue.
+//! This shard's view of node addresses and states, from its configuration, authenticated peers and the catalogue
+//! leader.
 
 use evenkeel_model::{NodeId, NodeLife, Place};
 use evenkeel_wire::message::{ClusterMap, MapNode, NodeAddress};
@@ -14,18 +14,18 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Begins with the nodes of a configuration, and the shards that it says hold the catalogue.
+    /// Starts with the configured nodes and catalogue hosts.
     pub fn new(known: Vec<NodeAddress>, holders: Vec<Place>) -> Nodes {
         Nodes { known: RefCell::new(known), holders: RefCell::new(holders), map: RefCell::default() }
     }
 
-    /// The nodes as the leader of the catalogue described them last; none before its first word.
+    /// The latest cluster map from the catalogue leader; empty until the first arrives.
     pub fn map(&self) -> Rc<ClusterMap> {
         self.map.borrow().clone()
     }
 
-    /// Takes in what the leader of the catalogue says. An address that has changed since its last word is newer than
-    /// any other; one that has not may be older than the configuration.
+    /// Applies a map from the catalogue leader. An address that has changed since the last map is the newest; an
+    /// unchanged one may be older than the configuration.
     pub fn take_map(&self, map: ClusterMap) {
         let map = Rc::new(map);
         let former = self.map.replace(map.clone());
@@ -39,18 +39,18 @@ impl Nodes {
         self.holders.replace(map.catalogue.clone());
     }
 
-    /// Whether a node never comes back, as far as this shard knows.
+    /// Whether a node is known to be permanently gone.
     pub fn is_gone(&self, node: NodeId) -> bool {
         let gone = |known: &MapNode| known.address.id == node && known.life == NodeLife::Gone;
         self.map.borrow().nodes.iter().any(gone)
     }
 
-    /// The shards that hold the catalogue, or did: one of them knows every node.
+    /// The shards that host or hosted the catalogue. One of them knows every node.
     pub fn holders(&self) -> Vec<Place> {
         self.holders.borrow().clone()
     }
 
-    /// Takes note of a shard that is said to hold the catalogue.
+    /// Records a shard reported to host the catalogue.
     pub fn hear_of_holder(&self, holder: Place) {
         let mut holders = self.holders.borrow_mut();
         if !holders.contains(&holder) {
@@ -58,17 +58,17 @@ impl Nodes {
         }
     }
 
-    /// All of them.
+    /// All known nodes.
     pub fn all(&self) -> Vec<NodeAddress> {
         self.known.borrow().clone()
     }
 
-    /// One of them.
+    /// Looks up a node.
     pub fn get(&self, id: NodeId) -> Option<NodeAddress> {
         self.known.borrow().iter().find(|node| node.id == id).cloned()
     }
 
-    /// Takes note of where a node is; the newest address counts.
+    /// Records a node's address; the newest wins.
     pub fn learn(&self, node: NodeAddress) {
         let mut known = self.known.borrow_mut();
         match known.iter_mut().find(|present| present.id == node.id) {
@@ -77,8 +77,8 @@ impl Nodes {
         }
     }
 
-    /// Takes note of a node's address from an older source, unless an address is known already. The node may have moved
-    /// since, and the configuration or the node itself knows better.
+    /// Records a node's address from a possibly stale source, unless one is known. The node may have moved, so the
+    /// configuration and the node itself take precedence.
     pub fn hear_of(&self, node: NodeAddress) {
         let mut known = self.known.borrow_mut();
         if !known.iter().any(|present| present.id == node.id) {

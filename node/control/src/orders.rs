@@ -1,4 +1,4 @@
-//! What a shard does about its members when the control plane says so, from here or from another shard.
+//! A shard's handlers for local and remote control plane commands.
 
 use crate::agent::reconfiguration::Unfinished;
 use crate::members::MemberState;
@@ -15,8 +15,8 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Makes a member of a partition's group, as the partition's stored row says; durable when it returns. The one that
-/// should lead first then stands for election: it is made last, so the others are there.
+/// Creates a replica from a partition's stored row; durable on return. The intended first leader then runs for
+/// election: it is created last, so the others exist.
 ///
 /// # Errors
 /// See [`CreateError`].
@@ -37,8 +37,8 @@ pub async fn make_member<D: Disk, R: Runtime>(
     Ok(())
 }
 
-/// Has the group of a partition act by the settings of its table, if the member here leads; waits for a leader, but not
-/// longer than `patience`. The group has chosen them when it returns.
+/// Proposes table settings if the local replica leads, and returns once they are chosen. Waits up to `patience` for a
+/// leader.
 ///
 /// # Errors
 /// See [`WriteError`].
@@ -53,7 +53,7 @@ pub async fn renew_settings<D: Disk, R: Runtime>(
     partition.renew_settings(order.settings).await
 }
 
-/// Has the group of a partition do what its table says, as [`renew_settings`] does for its settings.
+/// Like [`renew_settings`], for table features.
 ///
 /// # Errors
 /// See [`WriteError`].
@@ -68,7 +68,7 @@ pub async fn renew_duties<D: Disk, R: Runtime>(
     partition.changelog().renew_table(order.row).await
 }
 
-/// What the leader of a partition's group says of its feed, if that is the member here.
+/// The partition's feed state, if the local replica leads.
 ///
 /// # Errors
 /// See [`ReadError`].
@@ -91,8 +91,8 @@ pub fn feed_state<D: Disk, R: Runtime>(shard: &Shard<D, R>, asked: &AskFeed) -> 
     Ok(FeedState { feed, lower, end, sent: sent.collect(), shards: shards.collect() })
 }
 
-/// Has the group of a partition split, if the member here leads. Yields the rows of the halves once both are here, which
-/// is waited for no longer than `patience`. May be repeated, and any member may be asked.
+/// Splits a partition if the local replica leads. Waits up to `patience` for both children to exist locally and returns
+/// their rows. Idempotent, and may be sent to any member.
 ///
 /// # Errors
 /// See [`Unfinished`].
@@ -107,7 +107,7 @@ pub async fn split_partition<D: Disk, R: Runtime>(
     let whole = shard.serving(order.partition, order.generation).ok_or(Unfinished::NotHere)?;
     let planned = PlannedSplit { key: order.key.clone(), left: order.left, right: order.right };
     let ended = {
-        // Nothing has a greater slot, so this only lets time pass.
+        // No slot is higher, so this is just a sleep.
         let (mut split, mut late) =
             (pin!(whole.splitter().split(&planned)), pin!(whole.changed(Slot(u64::MAX), patience)));
         poll_fn(|context| match split.as_mut().poll(context) {
@@ -124,7 +124,7 @@ pub async fn split_partition<D: Disk, R: Runtime>(
     }
 }
 
-/// The halves of a partition, if both are here.
+/// A partition's children, if both are on this shard.
 fn parted<D: Disk, R: Runtime>(shard: &Shard<D, R>, order: &SplitPartition) -> Option<Parted> {
     let heirs = shard.heirs(order.partition);
     let [left, right] = heirs.as_slice() else { return None };
@@ -132,7 +132,8 @@ fn parted<D: Disk, R: Runtime>(shard: &Shard<D, R>, order: &SplitPartition) -> O
     are_meant.then(|| Parted { rows: [left, right].map(|half| row_now(half)) })
 }
 
-/// The row of a half with its present members. Its founders are noted as missing until their cores were asked.
+/// A child's row with its current members. Its initial members are listed as uncreated until their cores have been
+/// queried.
 fn row_now<D: Disk, R: Runtime>(half: &Partition<D, R>) -> Vec<u8> {
     let row = half.row();
     let replicas: Vec<Seat> = half.redirect().members.seats().collect();
@@ -141,7 +142,7 @@ fn row_now<D: Disk, R: Runtime>(half: &Partition<D, R>) -> Vec<u8> {
     encode_item(&PartitionRow { replicas, unmade, ..row.clone() }.to_attributes())
 }
 
-/// What the member of a partition on this shard says of itself, if there is a whole one.
+/// The state of a partition's local replica, if an intact one exists.
 pub fn member_state<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     id: PartitionId,
@@ -174,7 +175,7 @@ pub fn partition_row(id: PartitionId, stored: &[u8]) -> Result<PartitionRow, Cre
     Ok(row)
 }
 
-/// Why a swap was refused.
+/// Why a member swap was rejected.
 pub fn swap_fault(refused: &Refused) -> &'static str {
     match refused {
         Refused::NotLeader(_) => "this replica is not the leader",

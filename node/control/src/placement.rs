@@ -1,16 +1,16 @@
-//! Where copies live: a plan of steps that groups need now, made from a view of the whole cluster.
+//! Replica placement: plans the next steps for groups from a view of the cluster.
 //!
-//! What always holds:
-//! - No two members of a group live in one zone, log replicas included. A group does without its third member while no
-//!   node could take it.
-//! - A group has at most one step at a time, and a node takes in or gives away few copies at a time.
-//! - The most endangered groups come first. Copies are evened out only while no group lacks one that can be made or may
-//!   come back.
-//! - A node that is down is waited for before its copies are made elsewhere, and one that is back before it is given
-//!   more. So a node that comes and goes moves no data.
+//! Invariants:
+//! - No two members of a group share a zone, including log replicas. A group goes without its third member while no
+//!   node is eligible.
+//! - A group has at most one step at a time, and a node sends or receives only a few snapshots at a time.
+//! - The groups most at risk come first. Rebalancing runs only while no group lacks a replica that can be rebuilt or
+//!   may return.
+//! - A down node gets a grace period before its replicas are rebuilt, and a returned node before it receives more. A
+//!   flapping node therefore moves no data.
 //!
-//! A plan is a pure function of its view. If nothing changes but what the steps do, plans come to an end. New tables
-//! are placed by the same rules ([`place`]), and so are log replicas ([`stand_in()`]).
+//! A plan is a pure function of its view. Planning converges if only its steps change the cluster. New tables
+//! ([`place`]) and log replicas ([`stand_in()`]) follow the same rules.
 
 mod even;
 mod founding;
@@ -34,27 +34,27 @@ use ledger::Ledger;
 use needs::Reason;
 use std::collections::{BTreeMap, HashMap};
 
-/// Copies of each partition, each in a zone of its own, if there are that many zones.
+/// Replicas per partition, one per zone, given enough zones.
 const COPIES: usize = 3;
 
-/// The step that each group is in the middle of.
+/// Each group's step in progress.
 type UnderWay<'a> = HashMap<PartitionId, &'a Step>;
 
-/// A plan that is being made.
+/// A plan under construction.
 struct Planner<'a> {
     view: &'a View,
     limits: &'a PlacementLimits,
     ledger: Ledger<'a>,
     /// The groups that have a step already, in the order of the view.
     is_taken: Vec<bool>,
-    /// The groups that need something which cannot be done, in the same order.
+    /// The groups that are blocked, in the same order.
     is_stuck: Vec<bool>,
     steps: Vec<Step>,
-    /// How many partitions wait for each reason, and one of them.
+    /// The number of blocked partitions per reason, with an example.
     waiting: BTreeMap<Reason, (u64, PartitionId)>,
 }
 
-/// What should be done now.
+/// Plans the next steps.
 pub fn plan(view: &View, limits: &PlacementLimits) -> Plan {
     let under_way: UnderWay<'_> = view.under_way.iter().map(|step| (step.partition(), step)).collect();
     let is_taken = |group: &GroupView| group.is_busy || under_way.contains_key(&group.id);
@@ -86,7 +86,7 @@ impl Planner<'_> {
         self.steps.push(step);
     }
 
-    /// The group with this index needs something that cannot be done.
+    /// Marks the group with this index as blocked.
     fn wait(&mut self, group: usize, reason: Reason) {
         self.is_stuck[group] = true;
         let id = self.view.groups[group].id;

@@ -1,4 +1,4 @@
-//! The register of nodes: a node announces itself and is known by its disk. Also lets a node take another's place.
+//! The node registry: registration, disk identity and node replacement.
 
 pub(crate) mod lifecycle;
 pub(crate) mod rejoin;
@@ -63,7 +63,7 @@ impl NodeController<'_> {
             if let Some(known) = self.reports.node(node.id, now_ns) {
                 return self.control.repair().node_view(known);
             }
-            // Nobody has reported yet, or the configuration names a node that has not registered yet.
+            // No heartbeat has arrived yet, or the configuration lists an unregistered node.
             let is_replaced = rows.iter().any(|heir| heir.replaces == Some(node.id));
             let row = rows.iter().find(|row| row.id == node.id).filter(|_| !is_replaced);
             let life = row.map_or(NodeLife::Joining, |row| row.life);
@@ -78,7 +78,7 @@ impl NodeController<'_> {
         Ok(self.control.nodes.all().into_iter().map(view).collect())
     }
 
-    /// Puts a node in the place of the one it replaces, in every group.
+    /// Swaps a node in for its predecessor in every group.
     pub(crate) fn take_over_in_background(self, reign: Reign, node: NodeRow) {
         let Some(old) = node.replaces else { return };
         let node = Rc::new(node);
@@ -99,7 +99,7 @@ impl NodeController<'_> {
         for taken in at_most(GROUPS_AT_ONCE, groups).await {
             match taken {
                 Err(error @ StepError::Catalogue(_)) => return Err(error),
-                // One group that waits holds up no other.
+                // One blocked group delays no other.
                 Err(error) => waits = Err(error),
                 Ok(()) => {}
             }
@@ -107,7 +107,7 @@ impl NodeController<'_> {
         waits
     }
 
-    /// Puts a node in the place of another in one group, if that one has a member of it.
+    /// Swaps a node in for its predecessor in one group, if that has a member there.
     async fn take_seat(
         self,
         reign: Reign,

@@ -1,14 +1,14 @@
-//! Healing: the cluster gets by itself to where placement wants it.
+//! The repair loop, which converges the cluster to the desired placement.
 //!
-//! Beside the leader of the catalogue, about once a second:
+//! It runs on the catalogue leader about once per second:
 //!
-//! 1. Rows follow what the leaders of groups report ([`row_sync`](crate::groups::row_sync)).
-//! 2. The rows and reports become a view of the cluster ([`survey`](crate::repair::survey)).
-//! 3. [`plan`] says what should be done now, the most endangered groups first.
-//! 4. Each step is a task that gives an order to the group's leader until it is carried out.
+//! 1. Rows are synced with the group leaders' reports ([`row_sync`](crate::groups::row_sync)).
+//! 2. Rows and reports are combined into a cluster view ([`survey`](crate::repair::survey)).
+//! 3. [`plan`] computes the next steps, groups most at risk first.
+//! 4. Each step is a task that resends a command to the group's leader until it completes.
 //!
-//! Steps that have not ended are part of the next view, so plans fit together. Nothing of this is durable: the next
-//! leader of the catalogue looks at the cluster and goes on from there.
+//! Unfinished steps are part of the next view, so successive plans are consistent. Nothing here is durable: the next
+//! catalogue leader starts from the cluster's current state.
 
 pub(crate) mod flapping;
 pub(crate) mod survey;
@@ -36,7 +36,7 @@ controller! {
 }
 
 impl RepairController<'_> {
-    /// Heals for as long as this reign lasts.
+    /// Runs the repair loop until the term ends.
     pub(crate) fn heal_in_background(self, reign: Reign) {
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
@@ -54,7 +54,7 @@ impl RepairController<'_> {
         });
     }
 
-    /// Looks at the cluster once, and begins what should be done; yields how long the core was busy finding that out.
+    /// Plans one round and starts its steps. Returns the CPU time spent planning.
     async fn heal(self, reign: Reign) -> Result<Duration, ControlError> {
         self.control.groups().follow_reports(reign).await?;
         let basis = (self.catalogue.partition().applied(), self.reports.map().version);
@@ -82,12 +82,12 @@ impl RepairController<'_> {
             self.runtime.spawn(async move {
                 let _end = control.begin_work();
                 let taken = control.repair().take_step(reign, step, &hold).await;
-                // Moving a leader is optional, and may be refused for as long as the partition is busy.
+                // A leadership transfer is optional, and may be rejected while the partition is busy.
                 if !matches!(step, Step::Lead { .. }) {
                     control.shard.health().record(Job::Membership, step.partition(), &taken);
                 }
                 if let Err(error) = taken {
-                    // The next plan takes it up again, or does without.
+                    // The next plan retries or drops the step.
                     control.survey.note_failure(&step, control.now_ms());
                     tracing::debug!(?step, %error, "a repair step failed");
                 }
@@ -101,7 +101,7 @@ impl RepairController<'_> {
         let (partition, generation) = (row.id, row.generation);
         let order = match step {
             Step::Replace { lost, to, kind, .. } => {
-                // Whoever reads this wants to tell healing from moves.
+                // Let operators distinguish repairs from moves.
                 let is_log = |seat: &Seat| seat.member == lost && seat.kind == MemberKind::Log;
                 let was = if row.replicas.iter().any(is_log) { "log replica" } else { "storage replica" };
                 tracing::debug!(
@@ -123,14 +123,14 @@ impl RepairController<'_> {
     }
 }
 
-/// Whether nothing is being done, and nothing will have to be done just because time passes. Nodes without members do
-/// not matter: those that were removed stay on record for ever.
+/// Whether no step is in progress and none will become due through time alone. Nodes without replicas are ignored,
+/// because removed nodes stay registered forever.
 fn is_whole(view: &View) -> bool {
     let is_up = |node: &&NodeView| node.life == NodeLife::Up;
     let up: HashSet<NodeId> = view.nodes.iter().filter(is_up).map(|node| node.id).collect();
     let mut seats = view.groups.iter().flat_map(|group| &group.seats);
     view.under_way.is_empty()
-        // A smaller group may have to grow as soon as its leader is heard.
+        // A smaller group may have to grow as soon as its leader reports.
         && view.groups.iter().all(|group| group.leader.is_some() || group.seats.len() == MEMBERS_MAX)
         && seats.all(|seat| seat.kind == MemberKind::Storage && up.contains(&seat.place.node))
 }

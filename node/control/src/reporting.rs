@@ -1,8 +1,8 @@
-//! What a shard tells the leader of the catalogue once a second: how much it holds and does, which groups it leads, and
-//! who their members are. The answer is the map of the nodes.
+//! A shard's heartbeat to the catalogue leader, once per second: its load, the groups it leads, and their members. The
+//! response is the cluster map.
 //!
-//! As much is said on a bad day as on a good one, and a report costs the same however many groups there are: the shard
-//! says which ones have come, changed or gone, and a few others have their turn. Whoever calls says how a shard is asked.
+//! A heartbeat's cost is constant, regardless of failures and the number of groups: it lists new, changed and removed
+//! groups, plus a few others in rotation. The caller supplies the transport.
 
 mod outage;
 
@@ -22,16 +22,16 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What has become of a report.
+/// The outcome of a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Told {
-    /// The leader of the catalogue has taken note.
+    /// The catalogue leader acknowledged it.
     Heard(Heard),
-    /// The node does not belong to the cluster any more, in words for a person.
+    /// The node is no longer in the cluster, with a human-readable reason.
     Refused(String),
-    /// Another shard has to be told: this one, if it is named.
+    /// Redirect to another shard, with its address if known.
     Elsewhere(Option<Place>),
-    /// There is no answer.
+    /// No response.
     Silent,
 }
 
@@ -45,7 +45,7 @@ impl From<Result<Heard, ControlError>> for Told {
     }
 }
 
-/// What the next report of a shard depends on.
+/// Builds a shard's heartbeats.
 pub struct Reporter {
     own: Place,
     incarnation: u64,
@@ -53,9 +53,9 @@ pub struct Reporter {
     led: BTreeMap<PartitionId, Led>,
     /// Those whose members the catalogue may not know.
     unheard: BTreeSet<PartitionId>,
-    /// The last one that had its turn; nothing if the first one is next.
+    /// The last group reported in rotation; `None` to start from the first.
     turn: Option<PartitionId>,
-    /// Names the last list of changes, which has these groups with these versions of their members.
+    /// Identifies the last change list, which has these groups and membership versions.
     upto: u64,
     changed: Vec<(PartitionId, u32)>,
     /// Requests to all partitions.
@@ -74,7 +74,7 @@ struct Led {
     at_ns: u64,
 }
 
-/// How many requests there were, and how many there are in a second.
+/// A request total and its rate per second.
 #[derive(Clone, Copy, Debug, Default)]
 struct Traffic {
     total: u64,
@@ -82,7 +82,7 @@ struct Traffic {
 }
 
 impl Traffic {
-    /// The same some seconds later.
+    /// Updates the rate from the total `seconds` later.
     fn later(self, total: u64, seconds: f64) -> Traffic {
         let now = total.saturating_sub(self.total) as f64 / seconds;
         let weight = (seconds / TRAFFIC_AVERAGED_OVER.as_secs_f64()).min(1.0);
@@ -123,7 +123,7 @@ impl Reporter {
         Reporter { own, incarnation, led, unheard, turn, upto, changed, traffic, at_ns: 0 }
     }
 
-    /// The next report. `news` is what the shard has to say about the groups that it leads.
+    /// Builds the next report. `news` lists changes to the groups that the shard leads.
     pub fn report<D: Disk, R: Runtime>(
         &mut self,
         shard: &Shard<D, R>,
@@ -142,7 +142,7 @@ impl Reporter {
         self.at_ns = now_ns;
         let load = ShardLoad {
             used_bytes: shard.disk_use().used_bytes,
-            // A copy that fails gives its pages back. It would be ordered here again.
+            // A failed snapshot transfer frees its pages. Reporting them would attract the replica again.
             free_bytes: if shard.lacks_room() { 0 } else { free_bytes },
             partitions: shard.copy_count() as u32,
             leaders: shard.leader_count() as u32,
@@ -152,7 +152,7 @@ impl Reporter {
         ShardReport { place, incarnation, load, map_version, changed, upto, led: others }
     }
 
-    /// Takes note of the groups that have come, changed or gone since the last report.
+    /// Records the groups added, changed or removed since the last report.
     fn follow<D: Disk, R: Runtime>(&mut self, shard: &Shard<D, R>, news: &LedNews, now_ns: u64) {
         let mut gone = Vec::new();
         for id in news.take() {
@@ -162,7 +162,7 @@ impl Reporter {
             };
             let generation = group.row().generation;
             if self.led.get(&id).is_none_or(|known| known.generation != generation) {
-                // The halves of a partition begin with half of its requests each.
+                // Each child starts with half of its parent's request rate.
                 let whole = group.row().parent.and_then(|whole| self.led.get(&whole));
                 let average = whole.map_or(0.0, |whole| whole.traffic.average / 2.0);
                 let traffic = Traffic { total: group.request_count(), average };
@@ -176,7 +176,7 @@ impl Reporter {
         }
     }
 
-    /// The groups whose members the catalogue does not know yet, as far as there is room for them.
+    /// The groups whose membership the catalogue does not know yet, up to the report limit.
     fn changed<D: Disk, R: Runtime>(&mut self, shard: &Shard<D, R>, now_ns: u64) -> Vec<GroupReport> {
         let (mut changed, mut heard) = (Vec::new(), Vec::new());
         for &id in &self.unheard {
@@ -197,7 +197,7 @@ impl Reporter {
         changed
     }
 
-    /// A few of the other groups, each in its turn.
+    /// The next few other groups in rotation.
     fn others<D: Disk, R: Runtime>(
         &mut self,
         shard: &Shard<D, R>,
@@ -217,7 +217,7 @@ impl Reporter {
         others
     }
 
-    /// Takes in the answer to the last report.
+    /// Handles the acknowledgement of the last report.
     pub fn hear(&mut self, upto: u64) {
         if upto != self.upto {
             return;
@@ -230,8 +230,8 @@ impl Reporter {
     }
 }
 
-/// Reports for as long as it is polled. `is_heard` becomes true with the first answer. `free_bytes` says how much more
-/// the shard may store.
+/// Sends heartbeats for as long as it is polled. Sets `is_heard` on the first acknowledgement. `free_bytes` returns the
+/// shard's free space.
 pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = Told>>(
     runtime: &R,
     shard: &Shard<D, R>,
@@ -247,7 +247,7 @@ pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = Told>>(
         let report = reporter.report(shard, &news, nodes.map().version, free_bytes(), runtime.now_ns());
         let report = Rc::new(report);
         let mut holders = nodes.holders();
-        // One that is away would only hold up the others.
+        // Try unreachable hosts last.
         holders.sort_by_key(|holder| shard.is_silent(holder.node));
         let asked: VecDeque<Place> = leader.take().into_iter().chain(holders).chain(guide).collect();
         let ask = |place| runtime.within(REPORT_PATIENCE, ask(place, report.clone()));
@@ -270,15 +270,15 @@ pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = Told>>(
             }
             _ => {}
         }
-        // If the catalogue has moved since this node was here last, any other node says where it is. One that has just
-        // started knows no more than this one, so they have their turns until somebody has heard the report.
+        // If the catalogue moved while this node was down, any other node can redirect to it. One that has just started
+        // cannot, so rotate through them until a heartbeat is acknowledged.
         let is_lost = !is_anybody_there || !is_heard.get();
         guide = is_lost.then(|| next_guide(nodes, reporter.own, guide)).flatten();
         runtime.until_round(if is_heard.get() { REPORT_EVERY } else { REPORT_SOON }).await;
     }
 }
 
-/// Asks one shard after the other until one has settled the matter; yields which one and how, and whether any answered.
+/// Tries shards in turn until one gives a final response. Returns that shard and response, and whether any responded.
 async fn tell<Asking: Future<Output = Option<Told>>>(
     mut places: VecDeque<Place>,
     ask: impl Fn(Place) -> Asking,
@@ -301,8 +301,8 @@ async fn tell<Asking: Future<Output = Option<Told>>>(
     (None, is_anybody_there)
 }
 
-/// The shard that is asked for the way after another one: the first shards of other nodes, then the others of the own node.
-/// When all nodes start at once, only the shards that hold the catalogue know where it is, and none may be a first one.
+/// The next shard to try for a redirect: the first shards of other nodes, then this node's other shards. When all nodes
+/// start together, only the catalogue's hosts know its location, and possibly none is a first shard.
 fn next_guide(nodes: &Nodes, own: Place, after: Option<Place>) -> Option<Place> {
     let shards = |node: NodeAddress| {
         let asked = if node.id == own.node { node.shards } else { 1 };

@@ -1,17 +1,19 @@
-//! Tables that begin with content from an archive.
+//! Restores tables from an archive.
 //!
-//! 1. Each partition gets a row with one founder, and another one that says what it begins with (`origin`). The row of the
-//!    table, CREATING, is the point of no return, as for every table.
-//! 2. Each founder is told to take its content in, again and again until it has. If its node is lost, or its core may have
-//!    forgotten it, the partition begins anew under another number.
-//! 3. The groups grow as all do that lack copies ([`survey`](crate::repair::survey)). Whose group is whole needs its origin no more.
-//! 4. When all are whole, the table is opened. Before that nobody may rely on it: one disk would have all there is.
+//! 1. Each partition gets a row with one initial member, and an `origin` row with its restore source. The CREATING
+//!    table row is the commit point, as for every table.
+//! 2. Each initial member is sent the restore command until it has loaded its data. If its node is lost, or its core
+//!    may have lost the replica, the partition restarts under a new id.
+//! 3. The groups grow like any under-replicated group ([`survey`](crate::repair::survey)). A complete group no longer
+//!    needs its origin.
+//! 4. The table is activated once all groups are complete. Before that, its data could be on a single disk.
 //!
-//! A group with one member could not grow while one of three zones is away. So partitions get three founders then, and those
-//! in the other two zones take the content in. Once these lead the group, it is as that of any other table that was made
-//! meanwhile: it counts as whole, and its third member is made when a node is there ([`groups`](crate::groups)).
+//! A single-member group cannot grow while one of three zones is down. Partitions then get three initial members, and
+//! those in the two live zones load the data. Once the group has a leader, it is like that of any table created during
+//! the outage: it counts as complete, and its third replica is created when a node is available
+//! ([`groups`](crate::groups)).
 //!
-//! Each new leader of the catalogue goes on from the rows. If the archive does not give what is wanted, the table is deleted.
+//! Each new catalogue leader resumes from the rows. If the archive cannot supply the data, the table is deleted.
 
 use crate::backups::restore_points::tile;
 use crate::catalogue::Reign;
@@ -35,48 +37,48 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::time::Duration;
 
-/// What the partitions of a new table begin with.
+/// The initial data of a restored table.
 pub(crate) struct Content {
-    /// Where that is, in the order of keys.
+    /// Its location in the archive, in key order.
     parts: Vec<Part>,
-    /// The nodes that can take it in, and those that are away.
+    /// The nodes that can load it, and unreachable ones.
     hosts: Vec<NodeView>,
 }
 
-/// What this control plane knows of restores.
+/// The control plane's restore state.
 #[derive(Default)]
 pub(crate) struct Restores {
-    /// How far each table is.
+    /// The progress of each table.
     under_way: RefCell<BTreeMap<String, Restoring>>,
-    /// Tables that were given up, and why, the oldest first.
+    /// Failed restores with their reasons, oldest first.
     failed: RefCell<VecDeque<(String, String)>>,
-    /// Partitions of which a founder is on a core that has lost records, and is not there.
+    /// Partitions with an initial member missing from a core that has lost records.
     forgotten: RefCell<BTreeSet<PartitionId>>,
 }
 
-/// How far a partition is that begins with content.
+/// The restore stage of a partition.
 enum Stage {
-    /// It waits, or takes its content in: this is what its founder says.
+    /// Waiting or loading, with the initial member's status message.
     Begins(String),
-    /// Its founder is there.
+    /// The initial member exists.
     Loaded,
-    /// So are the other members, or as many as the group can have while a zone is away.
+    /// All members exist, or as many as possible while a zone is down.
     Whole,
 }
 
-/// A look at a table that begins with content.
+/// The context of one poll of a table restore.
 struct Look<'a> {
     table: TableRow,
-    /// How many copies each partition gets.
+    /// Replicas per partition.
     copies: usize,
-    /// Nodes that are waited for no more.
+    /// Nodes treated as lost.
     lost: HashSet<NodeId>,
-    /// The partitions whose founders were there in this look or an earlier one.
+    /// The partitions whose initial members existed in this poll or an earlier one.
     loaded: &'a RefCell<BTreeSet<PartitionId>>,
 }
 
 impl Restores {
-    /// Another reign begins, and whoever has led meanwhile has gone on.
+    /// Starts a new term. Other leaders may have made progress meanwhile.
     pub(crate) fn begin(&self) {
         self.under_way.borrow_mut().clear();
         self.forgotten.borrow_mut().clear();
@@ -92,7 +94,7 @@ impl Restores {
         }
     }
 
-    /// What is being restored and what was not, for whoever asks how the cluster is.
+    /// Running and failed restores, for the cluster status.
     pub(crate) fn lines(&self) -> Vec<String> {
         let under_way = self.under_way.borrow();
         let line = |(table, state): (&String, &Restoring)| {
@@ -111,7 +113,7 @@ impl Restores {
 }
 
 impl Stage {
-    /// Adds a partition to what is told of its table.
+    /// Adds a partition to its table's progress report.
     fn add_to(self, state: &mut Restoring) {
         state.loaded += u64::from(!matches!(self, Stage::Begins(_)));
         state.whole += u64::from(matches!(self, Stage::Whole));
@@ -127,13 +129,13 @@ impl Stage {
     }
 }
 
-/// How much of its content a founder has, if that is what it says: "40 of 100 MB".
+/// Parses the progress from a status message such as "40 of 100 MB".
 fn megabytes(says: &str) -> Option<(u64, u64)> {
     let (done, all) = says.strip_suffix(" MB")?.split_once(" of ")?;
     Some((done.parse().ok()?, all.parse().ok()?))
 }
 
-/// Whether others have joined the founders of a group.
+/// Whether a group has gained members beyond its initial ones.
 fn has_grown(row: &PartitionRow) -> bool {
     row.replicas.len() > row.founders.len()
 }
@@ -201,8 +203,8 @@ impl RestoreController<'_> {
         Ok(Restoring { partitions, loaded: whole, whole, ..Restoring::default() })
     }
 
-    /// The nodes that can take in content, because each of their cores keeps an archive, and those that are away. Whoever
-    /// may lead the catalogue must keep one, too: an older program would make such partitions empty.
+    /// The nodes that can restore data because all their cores have an archive, plus unreachable ones. Every possible
+    /// catalogue leader must have one too: an older release would create such partitions empty.
     async fn archivists(self, patience: Duration) -> Result<Vec<NodeView>, ControlError> {
         let began_ns = self.runtime.now_ns();
         loop {
@@ -231,8 +233,7 @@ impl RestoreController<'_> {
         }
     }
 
-    /// Gives a table that is to be made with content an id that was never used, and writes the rows of its partitions, as
-    /// `TableController::lay_out` does for others.
+    /// Allocates a fresh id for a restored table and writes its partition rows, like `TableController::lay_out`.
     pub(crate) async fn lay_out_content(
         self,
         reign: Reign,
@@ -251,8 +252,7 @@ impl RestoreController<'_> {
         Ok((table, partitions))
     }
 
-    /// Has all partitions of a table take in their content, and waits until their groups are whole. Yields the table's row as
-    /// it is by then.
+    /// Loads all partitions of a table and waits until their groups are complete. Returns the table's current row.
     pub(crate) async fn load(self, reign: Reign, table: &TableRow) -> Result<TableRow, StepError> {
         let loaded = RefCell::default();
         loop {
@@ -266,7 +266,7 @@ impl RestoreController<'_> {
             let look = Look { table: now, copies, lost: self.control.cleanup().given_up(), loaded: &loaded };
             let mut state = self.load_groups(reign, &look).await?;
             if state.whole < state.loaded && zones_up(&nodes) < copies {
-                // A group takes its second and third member in together.
+                // A group adds its second and third members together.
                 state.waits.push(format!("replication requires running nodes in {copies} zones"));
             }
             if state.whole == state.partitions {
@@ -282,7 +282,7 @@ impl RestoreController<'_> {
         }
     }
 
-    /// Does what each partition of a table needs next, and tells how far all of them are.
+    /// Advances the restore of each partition of a table and returns the overall progress.
     async fn load_groups(self, reign: Reign, look: &Look<'_>) -> Result<Restoring, StepError> {
         let rows = self.catalogue.partitions_of(&look.table).await?;
         let origins = self.catalogue.origins().await?;
@@ -299,7 +299,7 @@ impl RestoreController<'_> {
         Ok(state)
     }
 
-    /// Does what a partition needs next that begins with content, and tells how far it is.
+    /// Advances the restore of one partition and returns its stage.
     async fn load_group(
         self,
         reign: Reign,
@@ -339,7 +339,7 @@ impl RestoreController<'_> {
         Ok(Stage::Whole)
     }
 
-    /// Has a founder of a partition take its content in; yields what it says until it has.
+    /// Requests that an initial member load its data. Returns its status message until it has finished.
     async fn take_in(
         self,
         reign: Reign,
@@ -350,23 +350,24 @@ impl RestoreController<'_> {
         let stored = encode_item(&row.to_attributes());
         let store = self.catalogue.node(at.node).await?.map(|known| known.store);
         let store = store.ok_or(StepError::Unregistered(at.node))?;
-        // Only who leads the catalogue can read this. In a later reign the partition may have been dropped.
+        // Only the catalogue leader can perform this read. A later term may have dropped the partition.
         self.catalogue.check(reign)?;
         let order = BeginWithContent { partition: row.id, store, row: &stored, source };
         let _one = self.control.groups().permit().await;
         match self.control.members.begin_with_content(at, &order).await {
             Ok(()) => Ok(None),
             Err(CallError::UnderWay { message, .. }) => Ok(Some(message)),
-            // It has waited for what the archive may lack only for now.
+            // The shard has already waited for data that might be only temporarily missing.
             Err(CallError::Refused { message, .. }) => Err(StepError::NoContent(message)),
             Err(error) => Ok(Some(error.to_string())),
         }
     }
 
-    /// Takes note that two of three founders have begun, and that the third one is yet to be made, whose zone was away.
+    /// Records that two of three initial members have started and that the third, whose zone was down, is still to be
+    /// created.
     ///
-    /// It is not made before. Their logs may end at different slots, and it has none: with the one that has less it would be
-    /// a majority that lacks the rest. Now that somebody leads, both have all.
+    /// It must not be created earlier. The two logs may end at different slots, and the empty third replica could form
+    /// a majority with the shorter one and lose the rest. Once there is a leader, both have everything.
     async fn begin_without_third(
         self,
         reign: Reign,
@@ -376,7 +377,7 @@ impl RestoreController<'_> {
         let _turn = self.catalogue.turn_of(&table.name).await?;
         let Some(mut row) = self.catalogue.partition_row(id).await? else { return Ok(()) };
         let third = row.founders.iter().skip(loaders(&row.founders).len());
-        // Another one may have taken its place.
+        // It may have been replaced.
         let left = third.filter(|seat| row.replicas.contains(seat));
         row.unmade = left.map(|seat| seat.member).collect();
         self.catalogue.put_begun(reign, &row).await?;
@@ -384,15 +385,15 @@ impl RestoreController<'_> {
         Ok(())
     }
 
-    /// Whether the founders of a partition are there that begin with its content. Nobody may have them made a second time:
-    /// their group may have changed since its row was written.
+    /// Whether the initial members that load a partition's data exist. They must not be created twice: the group may
+    /// have changed since its row was written.
     fn has_content(self, row: &PartitionRow, look: &Look<'_>) -> bool {
         let is_led = || self.reports.group(row.id).is_some_and(|known| known.generation == row.generation);
         has_grown(row) || look.loaded.borrow().contains(&row.id) || is_led()
     }
 
-    /// Has partitions that are to begin with content do so under other numbers, because a core does not have their only
-    /// members and may have forgotten them. The others are left in the list.
+    /// Restarts the restore of partitions under new ids, because a core lacks their only members and may have lost
+    /// them. Other partitions stay in the list.
     pub(crate) async fn begin_anew(self, gone: &mut Vec<PartitionId>) -> Result<(), ControlError> {
         if gone.is_empty() {
             return Ok(());
@@ -404,8 +405,8 @@ impl RestoreController<'_> {
         Ok(())
     }
 
-    /// Has a partition begin anew, on other cores if there are any, because one that was to have it is lost or has forgotten
-    /// it. Members that are there all the same are dropped, as are those of tables that are gone.
+    /// Restarts a partition's restore, on other cores if possible, because a target core has failed or lost the
+    /// replica. Surviving replicas are dropped like those of deleted tables.
     async fn begin_elsewhere(
         self,
         reign: Reign,
@@ -419,12 +420,12 @@ impl RestoreController<'_> {
         // One for the partition, and one that no table will ever have.
         let first = self.catalogue.take_ids(reign, 2).await?;
         let (former, range) = (lost.id, (lost.lower.clone(), lost.upper.clone()));
-        // Each number means another core.
+        // Each id selects a different core.
         let row =
             place_content(&hosts, TableId(first / 2), first, [range]).pop().expect("one for each range");
         let row = PartitionRow { table: table.id, ..row };
         let lost = PartitionRow { table: TableId(first + 1), ..lost.clone() };
-        // Its partitions do not stand in a row any more.
+        // Its partition ids are no longer consecutive.
         let table = TableRow { is_split: true, ..table.clone() };
         let origin = OriginRow { partition: row.id, source };
         self.catalogue.put_with_origin(reign, &row, origin, Some((&table, lost))).await?;
@@ -434,7 +435,7 @@ impl RestoreController<'_> {
         Ok(())
     }
 
-    /// Deletes a table that is not restored, because the archive does not have what is wanted.
+    /// Deletes a table whose restore failed because the archive lacks the data.
     pub(crate) async fn give_up_restore(
         self,
         reign: Reign,
@@ -453,7 +454,7 @@ impl RestoreController<'_> {
         Ok(())
     }
 
-    /// Deletes what is said of partitions whose tables are not being made any more.
+    /// Deletes the origin rows of tables that are no longer being created.
     pub(crate) fn forget_origins_in_background(self, reign: Reign) {
         let what = "deleting records of finished restores".to_owned();
         self.control.in_background(reign, what, move |control| async move {
@@ -463,7 +464,7 @@ impl RestoreController<'_> {
 
     async fn forget_origins(self, reign: Reign) -> Result<(), StepError> {
         let needless = {
-            // A table that is to be made has partitions before it has a row of its own.
+            // A table being created has partition rows before its own row.
             let _turn = self.catalogue.turn().await?;
             let mut origins = self.catalogue.origins().await?;
             if origins.is_empty() {

@@ -1,4 +1,4 @@
-//! What a member does first when it comes to lead the catalogue.
+//! The first steps of a new catalogue leader.
 
 use crate::limits::RETRY_PAUSE;
 use crate::registry::reports::address_of;
@@ -12,7 +12,7 @@ use std::collections::HashSet;
 use std::rc::Rc;
 
 impl Control {
-    /// Finishes what others, or earlier runs, have left half done.
+    /// Resumes work left unfinished by previous leaders or runs.
     async fn resume(self: &Rc<Self>) -> Result<(), ControlError> {
         let turn = self.catalogue.turn().await?;
         let reign = turn.reign;
@@ -30,14 +30,14 @@ impl Control {
         }
         let begins_with_content = |row: &PartitionRow| row.generation == Generation::WITH_CONTENT;
         let has_origins = partitions.iter().any(begins_with_content);
-        // Before reports are heard: they may speak of halves that have no rows yet.
+        // Do this before accepting heartbeats, which may list child partitions without rows.
         self.splits().resume_splits(reign, &tables, &partitions);
         let indexes = tables.iter().flat_map(|table| &table.duties.global);
         let indexes: HashSet<TableId> = indexes.map(|index| index.table).collect();
-        // Whoever finishes a table finishes its indexes too.
+        // A table's task also handles its indexes.
         for mut table in tables.into_iter().filter(|table| !indexes.contains(&table.id)) {
             if table.duties.role == Role::Index && table.status != TableStatus::Deleting {
-                // A program that knows no indexes has deleted its table.
+                // A release without index support has deleted its base table.
                 table.status = TableStatus::Deleting;
                 self.catalogue.put_table(reign, &table).await?;
             }
@@ -66,7 +66,7 @@ impl Control {
         Ok(())
     }
 
-    /// Whenever this member comes to lead, finishes what was left half done. Runs until the shard stops.
+    /// Resumes unfinished work whenever this member becomes leader. Runs until the shard stops.
     pub(crate) async fn lead(self: Rc<Self>) {
         let _end = self.begin_work();
         let retry = self.retry();

@@ -1,14 +1,14 @@
-//! Splits of partitions, from the plan to the halves.
+//! Executes partition splits.
 //!
-//! 1. The partition's row says how it is split, and which ids the halves get. From there on the split is never taken
-//!    back, so whoever deletes or heals the partition knows what there may be of it.
-//! 2. The leader of its group is told to split it, again and again until the halves are there.
-//! 3. One entry of the catalogue puts the rows of the halves in the place of the old one.
-//! 4. Each core is asked for its members of the halves. One that has missed the split makes them now.
-//! 5. Another member leads the right half, if its core has less to do.
+//! 1. The partition's row records the split key and the children's ids. The split is irrevocable from then on, so
+//!    deletion and repair know which partitions may exist.
+//! 2. The split command is resent to the group's leader until the children exist.
+//! 3. One catalogue entry replaces the parent's row with the children's.
+//! 4. Each core is queried for its child replicas. One that missed the split creates them now.
+//! 5. Leadership of the right child moves to another member if its core is less loaded.
 //!
-//! Between two orders the group may be healed: a lost copy has to be replaced before its group can split. Each new leader
-//! of the catalogue goes on with all splits.
+//! Repair may run between attempts, because a lost replica must be replaced before its group can split. Each new
+//! catalogue leader resumes all splits.
 
 pub(crate) mod requests;
 
@@ -30,28 +30,28 @@ use evenkeel_wire::message::{Parted, PassLead, SplitPartition};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// The splits that are under way.
+/// The splits in progress.
 #[derive(Default)]
 pub(crate) struct Splits {
     under_way: RefCell<Vec<UnderWay>>,
-    /// Whether wishes are being looked at.
+    /// Whether split requests are being evaluated.
     is_choosing: Cell<bool>,
 }
 
-/// A split that is under way.
+/// A split in progress.
 struct UnderWay {
     halves: [PartitionId; 2],
-    /// Whether it has to wait for something else.
+    /// Whether it is blocked.
     waits: bool,
 }
 
 impl Splits {
-    /// How many there are, without those that wait.
+    /// The number of splits that are not blocked.
     pub(crate) fn count(&self) -> usize {
         self.under_way.borrow().iter().filter(|split| !split.waits).count()
     }
 
-    /// Whether a partition may be there although it has no row yet.
+    /// Whether a partition may exist although it has no row yet.
     pub(crate) fn is_awaited(&self, id: PartitionId) -> bool {
         self.under_way.borrow().iter().any(|split| split.halves.contains(&id))
     }
@@ -65,7 +65,8 @@ impl Splits {
         under_way.iter_mut().filter(|split| split.halves == halves).for_each(|split| split.waits = true);
     }
 
-    /// One of those who have begun it ends: this member may have come to lead again before it noticed that it did not.
+    /// Removes one registration of a split. There can be several if this member regained leadership before noticing its
+    /// loss.
     fn end(&self, halves: [PartitionId; 2]) {
         let mut under_way = self.under_way.borrow_mut();
         let at = under_way.iter().position(|split| split.halves == halves);
@@ -79,11 +80,11 @@ controller! {
 }
 
 impl SplitController<'_> {
-    /// Goes on with all splits that were planned.
+    /// Resumes all planned splits.
     pub(crate) fn resume_splits(self, reign: Reign, tables: &[TableRow], partitions: &[PartitionRow]) {
         for row in partitions {
             let Some(split) = &row.split else { continue };
-            // A table that is being deleted takes the halves with it.
+            // Deleting a table also drops the children.
             let is_open = |table: &&TableRow| table.id == row.table && table.status == TableStatus::Active;
             if let Some(table) = tables.iter().find(is_open) {
                 self.split_in_background(reign, &table.name, row.id, split, None);
@@ -91,7 +92,7 @@ impl SplitController<'_> {
         }
     }
 
-    /// Has a planned split made. Whoever calls this may hold the group already.
+    /// Starts a planned split. The caller may already hold the group lock.
     fn split_in_background(
         self,
         reign: Reign,
@@ -108,8 +109,7 @@ impl SplitController<'_> {
         });
     }
 
-    /// Has a planned split made, however often that has to be tried. Gives up only if another member leads the
-    /// catalogue, which then goes on with it.
+    /// Retries a planned split until it completes, or a new catalogue leader takes it over.
     async fn see_through(
         self,
         reign: Reign,
@@ -135,7 +135,7 @@ impl SplitController<'_> {
         }
     }
 
-    /// Tells a group once to split. If the halves are there, they get their rows.
+    /// Sends the split command once. If the children exist, writes their rows.
     async fn try_split(
         self,
         reign: Reign,
@@ -144,7 +144,7 @@ impl SplitController<'_> {
         hold: Option<Hold>,
     ) -> Result<(), StepError> {
         let Some((row, split)) = self.still_to_be_split(table, id).await? else { return Ok(()) };
-        // Nobody changes the members of the group meanwhile.
+        // Block membership changes meanwhile.
         let hold = hold.or_else(|| self.control.groups().hold(id, None));
         let _hold = hold.ok_or_else(|| waiting(&row, "its membership is changing"))?;
         let halves = self.order_split(&row, &split).await?;
@@ -160,8 +160,8 @@ impl SplitController<'_> {
         Ok(())
     }
 
-    /// The row of a partition whose split is not done yet; nothing if its table is being deleted, which takes the halves
-    /// with it.
+    /// The row of a partition with an unfinished split. `None` if its table is being deleted, which also drops the
+    /// children.
     async fn still_to_be_split(
         self,
         table: &str,
@@ -172,15 +172,14 @@ impl SplitController<'_> {
         let row = self.catalogue.partition_row(id).await?.filter(|row| row.table == table.id);
         Ok(row.and_then(|row| {
             let PlannedSplit { key, left, right } = row.split.clone()?;
-            // A plan of an earlier program may part an item from its rows. The halves are the same, whichever key their
-            // group hears first.
+            // A key planned by an earlier release may separate an item from its derived rows. The children's ids are
+            // the same whichever key the group receives first.
             let key = split_key(&key, !table.duties.local.is_empty());
             Some((row, PlannedSplit { key, left, right }))
         }))
     }
 
-    /// Asks the members of a group one after the other, until the one that leads has split it; yields the rows of the
-    /// halves.
+    /// Tries a group's members in turn until the leader has split it. Returns the children's rows.
     async fn order_split(
         self,
         row: &PartitionRow,
@@ -200,7 +199,7 @@ impl SplitController<'_> {
                 Ok(Parted { rows: [one, other] }) => {
                     return Ok([read_half(row, left, &one)?, read_half(row, right, &other)?]);
                 }
-                // The leader has heard it.
+                // The leader has received the command.
                 Err(error @ CallError::UnderWay { .. }) => return Err(error.into()),
                 Err(error) => last = error.into(),
             }
@@ -208,7 +207,7 @@ impl SplitController<'_> {
         Err(last)
     }
 
-    /// Has each core say that its members of two halves are there, or make them. Then parts the leads of the halves.
+    /// Ensures that each core has its replicas of both children, then separates their leaders.
     fn settle_halves_in_background(self, reign: Reign, halves: [PartitionRow; 2]) {
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
@@ -218,14 +217,14 @@ impl SplitController<'_> {
                 control.groups().complete_in_background(reign);
             }
             if let Err(error) = control.splits().lead_elsewhere(reign, &halves[1]).await {
-                // Placement evens leads out sooner or later.
+                // Placement eventually balances leaders.
                 tracing::debug!(%error, "both child partitions are led by the same core");
             }
         });
     }
 
-    /// Has the member of a new half lead whose core has least to do. Until then it is led where the whole was, like the
-    /// other half.
+    /// Transfers a new child's leadership to the member on the least loaded core. Until then both children are led
+    /// where the parent was.
     async fn lead_elsewhere(self, reign: Reign, half: &PartitionRow) -> Result<(), StepError> {
         let now_ns = self.runtime.now_ns();
         let traffic = |seat: &Seat| {
@@ -246,7 +245,7 @@ impl SplitController<'_> {
     }
 }
 
-/// The row of a half, as its group has it.
+/// Decodes a child's row as returned by its group.
 fn read_half(whole: &PartitionRow, id: PartitionId, stored: &[u8]) -> Result<PartitionRow, StepError> {
     let row = orders::partition_row(id, stored)?;
     if row.id == id && row.parent == Some(whole.id) {

@@ -1,7 +1,7 @@
-//! Tables, from their creation to their deletion.
+//! The table lifecycle.
 //!
-//! The hidden tables of global indexes come and go with their table: rows of all of them are written at once, and of these
-//! tables the one that users see is opened last and deleted last.
+//! The hidden tables of global indexes are created and deleted with their base table. All their rows are written
+//! atomically, and the base table is activated last and deleted last.
 
 pub(crate) mod deletion;
 pub(crate) mod features;
@@ -50,7 +50,7 @@ impl TableController<'_> {
         self.make_table(table, &Throughputs::new(), None, patience).await
     }
 
-    /// The row of a table that is asked for. It has no id yet.
+    /// The row of a requested table, without an id yet.
     pub(crate) fn asked_table(
         self,
         asked: &ArchivedCreateTable,
@@ -65,8 +65,8 @@ impl TableController<'_> {
         Ok(TableRow { deletion_protection: asked.deletion_protection, tags, settings, ..row })
     }
 
-    /// Makes a table with its indexes, unless there is one of its name, and answers as [`Self::create_table`]. It may begin
-    /// with content.
+    /// Creates a table with its indexes, optionally from an archive, unless the name is taken. Responds like
+    /// [`Self::create_table`].
     pub(crate) async fn make_table(
         self,
         mut table: TableRow,
@@ -119,8 +119,8 @@ impl TableController<'_> {
         Ok(encode_item(&table.to_attributes()))
     }
 
-    /// Changes a table, also in what `full` says of its duties. Yields its row, and what tells when all partitions know a
-    /// change, unless that is one of an index.
+    /// Updates a table, including the features in `full`. Returns its row and, except for index changes, a future that
+    /// resolves once all partitions have the change.
     async fn change_table(
         self,
         asked: &ArchivedUpdateTable,
@@ -192,8 +192,8 @@ impl TableController<'_> {
         Ok(stored)
     }
 
-    /// Has a table and its indexes be deleted from now on; yields its row. Whoever calls this has the turn of the table, and
-    /// then has it finished.
+    /// Marks a table and its indexes for deletion and returns its row. The caller holds the table lock and then starts
+    /// the deletion.
     pub(crate) async fn give_up(self, reign: Reign, table: TableRow) -> Result<TableRow, ControlError> {
         let table = TableRow { status: TableStatus::Deleting, ..table };
         let mut rows = self.control.indexes().indexes_of(&table).await?;
@@ -203,7 +203,7 @@ impl TableController<'_> {
         Ok(table)
     }
 
-    /// Makes the shards follow a table's row, then updates the row; the returned receiver tells when that is done.
+    /// Reconciles the shards with a table's row, then updates the row. The returned receiver signals completion.
     pub(crate) fn finish_in_background(
         self,
         reign: Reign,
@@ -231,7 +231,7 @@ impl TableController<'_> {
                     }
                     finished => finished?,
                 }
-                // The caller may have run out of patience.
+                // The caller may have timed out.
                 let _ = work.2.take().map(|tell| tell.send(()));
                 Ok(())
             }
@@ -239,7 +239,7 @@ impl TableController<'_> {
         finished
     }
 
-    /// Makes or deletes a table as its row says, after its indexes.
+    /// Creates or deletes a table according to its row, after its indexes.
     async fn finish(
         self,
         reign: Reign,
@@ -266,7 +266,7 @@ impl TableController<'_> {
                 let has_content = |row: &Rc<PartitionRow>| row.generation == Generation::WITH_CONTENT;
                 let loaded;
                 let (table, incomplete) = if partitions.iter().any(has_content) {
-                    // Others need not wait until it has its content.
+                    // Do not block other tables during the restore.
                     drop(one.take());
                     loaded = self.control.restores().load(reign, table).await?;
                     (&loaded, Vec::new())
@@ -284,7 +284,7 @@ impl TableController<'_> {
                     self.control.groups().complete_in_background(reign);
                 }
                 if !table.duties.is_none() {
-                    // Others need not wait until each of its groups has a leader.
+                    // Do not block other tables while the groups elect leaders.
                     drop(one.take());
                     self.open_when_told(reign, table).await?;
                 }
@@ -294,8 +294,7 @@ impl TableController<'_> {
         Ok(())
     }
 
-    /// Opens a table to requests once all its partitions know what they have to do. So there is no write from which nothing
-    /// follows.
+    /// Activates a table once all its partitions have its features, so that no write misses its derived rows.
     async fn open_when_told(self, reign: Reign, table: &TableRow) -> Result<(), StepError> {
         let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
         let what = format!("index, stream and TTL settings of table {name}");
@@ -327,7 +326,7 @@ impl TableController<'_> {
     }
 }
 
-/// The row of a table that is to be made. It has no id yet.
+/// The row of a new table, without an id yet.
 pub(super) fn new_table(
     name: String,
     schema: KeySchema,
@@ -351,7 +350,7 @@ pub(super) fn new_table(
     }
 }
 
-/// The row of a table that is made, and so are its indexes. Those of a table that has begun with content are yet to be filled.
+/// Marks a table and its indexes as created. The indexes of a restored table still need a backfill.
 fn opened(mut table: TableRow) -> TableRow {
     table.status = TableStatus::Active;
     table.duties.told = table.duties.version;

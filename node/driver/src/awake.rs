@@ -1,10 +1,7 @@
-//! Keeps a core from sleeping while a page is read.
+//! Busy-polling during page reads.
 //!
-//! To sleep and to be woken takes about as long as a fast device needs to read a page. So while a page is read, an idle
-//! core looks for the completion again and again. If a read takes longer than it would on a fast device, the core sleeps
-//! until it completes.
-//!
-//! This module knows nothing of what is read.
+//! Sleeping and waking costs about as much as a page read on a fast device, so an idle core polls for completions while
+//! a read is in flight. If the read takes longer than a fast device would, the core sleeps until it completes.
 
 use std::{
     cell::Cell,
@@ -15,32 +12,32 @@ use std::{
 /// Time for which a read keeps a core awake.
 const AWAKE_FOR: Duration = Duration::from_micros(100);
 
-/// The reads of one core that are under way.
+/// A core's in-flight reads.
 #[derive(Debug, Default)]
 pub struct Reads {
     under_way: Cell<u32>,
-    /// When the core was first idle after the newest of them began.
+    /// When the core first became idle after the newest read started.
     idle_since: Cell<Option<Instant>>,
 }
 
-/// Marks a read as under way until it is dropped.
+/// Marks a read as in flight until dropped.
 #[derive(Debug)]
 pub struct Awake(Rc<Reads>);
 
 impl Reads {
-    /// Notes that a read begins.
+    /// Records the start of a read.
     pub fn begin(self: &Rc<Self>) -> Awake {
         self.under_way.set(self.under_way.get() + 1);
         self.idle_since.set(None);
         Awake(Rc::clone(self))
     }
 
-    /// How many reads are under way.
+    /// Number of reads in flight.
     pub fn under_way(&self) -> u32 {
         self.under_way.get()
     }
 
-    /// Whether a core that has nothing to do stays awake.
+    /// Whether an idle core should keep polling.
     pub fn keep_awake(&self, now: Instant) -> bool {
         let since = self.idle_since.get().unwrap_or(now);
         self.idle_since.set(Some(since));

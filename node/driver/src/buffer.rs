@@ -71,7 +71,7 @@ impl BufferPool {
         self.pages.iter().map(region).collect()
     }
 
-    /// Notes that the kernel has taken [`regions`](Self::regions) under their indices.
+    /// Records that [`regions`](Self::regions) are registered with the kernel under their indices.
     pub fn set_registered(&self) {
         self.registered.set(true);
     }
@@ -79,7 +79,7 @@ impl BufferPool {
     /// A zeroed buffer of `bytes`; one from the pool if the size fits and one is free.
     pub fn buffer(self: &Rc<Self>, bytes: usize) -> RingBuffer {
         assert!(bytes > 0 && bytes.is_multiple_of(BLOCK_BYTES), "{bytes} bytes are not whole blocks");
-        // For a small buffer, the log would lose a whole registered one.
+        // Do not waste one of the WAL's registered buffers on a small request.
         let fits = bytes <= RING_BUFFER_BYTES && bytes > RING_BUFFER_BYTES / 8;
         let index = if fits { self.free.borrow_mut().pop() } else { None };
         match index {
@@ -114,7 +114,7 @@ impl RingBuffer {
         RingBuffer { memory: Memory::Owned(Pages::zeroed(bytes)), bytes }
     }
 
-    /// A buffer for a page, which is kept for long. It may still have old content.
+    /// A long-lived page buffer. May contain stale data.
     pub fn page(slabs: &Rc<Slabs>, bytes: usize) -> RingBuffer {
         match slabs.slot(bytes) {
             Some(slot) => RingBuffer { memory: Memory::Slot(slot), bytes },

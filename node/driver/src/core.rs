@@ -1,8 +1,8 @@
 //! A core: one thread, one executor, one ring.
 //!
-//! [`run_core`] starts the thread and hands a [`Core`] to the future that runs on it. When that future
-//! ends, the thread ends too. Other tasks are dropped, and memory of operations still under way is only
-//! freed when they have ended. If a start fails because of a system setting, the error names that setting.
+//! [`run_core`] starts the thread and passes a [`Core`] to its main future. When that future completes, the thread
+//! exits and the other tasks are dropped. Buffers of in-flight operations are freed only after those complete. If a
+//! system setting prevents startup, the error names it.
 
 use crate::{
     disk::{DiskConfig, OpenError, UringDisk},
@@ -30,45 +30,44 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Pause before a start that failed for lack of memory is repeated once. The kernel frees the locked memory
-/// of rings asynchronously, so some of it may still be in use a moment after they were closed.
+/// Delay before the single retry of a start that ran out of memory. The kernel frees the locked memory of closed rings
+/// asynchronously.
 const MEMORY_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// glommio's preemption timer, set so that it hardly ever fires. If it fires between glommio's look at its rings and
-/// the first task, glommio takes a core with ready tasks for idle, and puts it to sleep. This only needs a thread that
-/// loses its processor for as long as the timer is set. The purpose of the timer is to let others run while tasks keep
-/// coming; [`Core::yield_now`] does that instead.
+/// glommio's preemption timer, effectively disabled. If it fires between glommio polling its rings and running the
+/// first task, glommio considers a core with ready tasks idle and puts it to sleep. Being descheduled for one timer
+/// period is enough to trigger this. [`Core::yield_now`] provides fairness instead.
 const PREEMPT_NEVER: Duration = Duration::from_secs(24 * 3600);
 
-/// The processors on which a core's thread may run.
+/// CPU affinity of a core's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// On any processor; the scheduler chooses.
+    /// Any CPU.
     Unbound,
-    /// On this processor only.
+    /// Pinned to this CPU.
     Fixed(usize),
 }
 
-/// How to start a core.
+/// Startup options for a core.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
     /// The thread's name; the kernel shows its first 15 bytes.
     pub name: String,
-    /// Where it runs.
+    /// CPU affinity.
     pub placement: Placement,
 }
 
 /// Why a core could not be started, or ended with an error.
 #[derive(Debug, thiserror::Error)]
 pub enum CoreError {
-    /// The kernel refuses a ring: io_uring is switched off or blocked, or a limit is reached.
+    /// Ring creation failed: io_uring is disabled or blocked, or a limit was reached.
     #[error("{}", findings::io_uring(Some(source), *guards, *limits))]
     Ring {
-        /// What may keep io_uring from this process.
+        /// Settings that may block io_uring.
         guards: Guards,
         /// The limits of this process.
         limits: Limits,
-        /// The kernel's answer.
+        /// The OS error.
         source: io::Error,
     },
     /// The limit for locked memory is too low.
@@ -120,7 +119,7 @@ impl Core {
         self.runtime().spawn(task);
     }
 
-    /// Opens the data directory of one shard; creates it if it does not exist.
+    /// Opens a shard's data directory, creating it if needed.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -128,15 +127,15 @@ impl Core {
         UringDisk::open(Rc::clone(&self.ring), self.background(), directory, config).await
     }
 
-    /// Binds a UDP socket; this core waits for its readiness.
+    /// Binds a UDP socket polled by this core.
     ///
     /// # Errors
-    /// What the system said, for example that the address is in use.
+    /// The OS error, such as address in use.
     pub fn bind_udp(&self, address: SocketAddr) -> io::Result<UdpSocket> {
         UdpSocket::bind(Rc::clone(&self.ring), address)
     }
 
-    /// A thread that wakes this core while it sleeps, to measure how long that takes.
+    /// Starts a thread that wakes this core, to measure wake-up latency.
     ///
     /// # Errors
     /// No thread or no socket was available.
@@ -154,8 +153,8 @@ impl Core {
         self.ring.turn()
     }
 
-    /// Lets every other ready task run, and from time to time timers and background tasks. A
-    /// task that runs for long must call this, or the others never run.
+    /// Yields to all other ready tasks, and periodically to timers and background tasks. Long-running tasks must call
+    /// this or they starve the others.
     pub async fn yield_now(&self) {
         self.ring.yield_now().await;
     }
@@ -165,7 +164,7 @@ impl Core {
         timer::sleep(duration).await;
     }
 
-    /// The time, by the clock that QUIC uses. Read it once a turn.
+    /// Current time on the QUIC clock. Read it once per loop iteration.
     pub fn now(&self) -> Instant {
         Instant::now()
     }
@@ -179,10 +178,10 @@ pub struct CoreHandle<T> {
 }
 
 impl<T> CoreHandle<T> {
-    /// Waits for the core to end and returns what its future returned.
+    /// Waits for the core to exit and returns its future's output.
     ///
     /// # Errors
-    /// Why it did not start, or that it panicked.
+    /// The core failed to start or panicked.
     pub fn join(self) -> Result<T, CoreError> {
         self.thread.join().unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<&str>().map(ToString::to_string);
@@ -239,7 +238,7 @@ where
     }
 }
 
-/// Wakes the tasks that other threads want woken.
+/// Delivers wake-ups from other threads.
 async fn wake_for_others(mailbox: Mailbox, ring: Rc<Ring>) {
     loop {
         for task in mailbox.take(&ring).await {

@@ -1,11 +1,8 @@
 //! The storage engine's disk: direct IO through the core's ring.
 //!
-//! The call itself submits an append, from registered memory to a registered file if the kernel allowed
-//! that. An append is durable when its future resolves. Any error is final, and a short write counts as
-//! one. Nothing is tried again here, because after a failed flush the kernel may have dropped the data that
-//! it could not write.
-//!
-//! This module knows nothing of what is in the files.
+//! An append is submitted when called, using registered buffers and files where the kernel allows, and is durable when
+//! its future resolves. Every error, including a short write, is final. Nothing is retried, because the kernel may drop
+//! unwritten data after a failed fsync.
 
 use crate::{
     buffer::{BufferPool, RingBuffer},
@@ -39,7 +36,7 @@ pub enum SyncStrategy {
     Dsync,
 }
 
-/// How to open a disk.
+/// Options for opening a disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiskConfig {
     /// The strategy to use; `None` lets the self-test choose.
@@ -54,7 +51,7 @@ pub enum OpenError {
     Directory {
         /// The directory.
         directory: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
     /// Another process, or another core of this one, has it open.
@@ -70,7 +67,7 @@ pub enum OpenError {
     DirectIo {
         /// The directory.
         directory: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
     /// The self-test's writes failed.
@@ -78,7 +75,7 @@ pub enum OpenError {
     SelfTest {
         /// The directory.
         directory: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
 }
@@ -102,7 +99,7 @@ struct Inner {
     background: GlommioRuntime,
     helper: Helper,
     files: RefCell<HashMap<FileId, Rc<RingFile>>>,
-    /// The last new file that somebody has waited for.
+    /// The last file whose creation a caller was blocked on.
     hurried: Cell<Option<FileId>>,
     append_mode: WriteMode,
     self_test: Option<SelfTest>,
@@ -186,7 +183,7 @@ impl UringDisk {
 }
 
 impl Inner {
-    /// The file; opened now if this process has not used it yet.
+    /// Returns the file, opening it on first use.
     fn file(&self, file: FileId) -> io::Result<Rc<RingFile>> {
         if let Some(open) = self.files.borrow().get(&file) {
             return Ok(Rc::clone(open));
@@ -198,8 +195,8 @@ impl Inner {
 
     async fn create(&self, file: FileId, bytes: u64) -> io::Result<()> {
         let directory = self.directory.clone();
-        // A starting node waits for its first file. Later files are created before they are needed, with
-        // lower priority than requests, unless the log fills faster than that.
+        // Startup blocks on the first file. Later files are preallocated at lower priority than requests, unless the
+        // WAL fills faster.
         let first = self.files.borrow().is_empty();
         let created = self.helper.call(move || files::create_temporary(&directory, file, bytes)).await?;
         let created = self.ring.file(created);
@@ -222,9 +219,8 @@ impl Inner {
         self.ring.sync(&open).await
     }
 
-    /// Writes every block, so that later writes change only data and no metadata. With one slice in flight,
-    /// each write is followed by a pause of the same length, so at most half of the device's time is used. There is no
-    /// pause while somebody waits for the file.
+    /// Writes every block, so later writes change no metadata. With one slice in flight, each write is followed by an
+    /// equally long pause, using at most half the device's time. Pacing stops while a caller waits for the file.
     async fn fill_with_zeros(
         &self,
         file: &Rc<RingFile>,
@@ -255,7 +251,7 @@ impl Inner {
         }
     }
 
-    /// Begins a write at once.
+    /// Submits a write immediately.
     fn write(
         &self,
         operation: &'static str,

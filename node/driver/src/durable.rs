@@ -1,7 +1,6 @@
-//! Small files and directories that survive a power cut once they are written: configurations, identities, marks.
+//! Crash-safe creation of directories and small files: configuration, identities, marker files.
 //!
-//! A file has either its old or its new content, never a part. All functions here block; none is used to handle a
-//! request.
+//! Files are replaced atomically. All functions block; none is on the request path.
 
 use std::{
     fs::{self, File, OpenOptions, Permissions},
@@ -13,10 +12,10 @@ use std::{
 /// Extension of a file that is being written. If a crash leaves one behind, it does no harm.
 const TEMPORARY: &str = "tmp";
 
-/// Creates a directory and its parents, as far as they do not exist.
+/// Creates a directory and any missing parents.
 ///
 /// # Errors
-/// What the system said.
+/// The OS error.
 pub fn make_directory(directory: &Path) -> io::Result<()> {
     let is_named = |directory: &&Path| !directory.as_os_str().is_empty();
     let missing = directory.ancestors().filter(is_named).take_while(|ancestor| !ancestor.exists()).count();
@@ -24,11 +23,10 @@ pub fn make_directory(directory: &Path) -> io::Result<()> {
     directory.ancestors().take(missing).try_for_each(sync_parent)
 }
 
-/// Writes a file with the permission bits `mode`, replacing the old one if there is one. No other file of the same
-/// name, whatever its extension, may be written at the same time.
+/// Writes or replaces a file with permission bits `mode`. No other file with the same stem may be written concurrently.
 ///
 /// # Errors
-/// The error of the system; the file is then unchanged.
+/// The OS error; the file is unchanged.
 pub fn write_file(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let temporary = path.with_extension(TEMPORARY);
     let mut options = OpenOptions::new();

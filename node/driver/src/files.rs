@@ -1,17 +1,17 @@
-//! The data directory of one shard: names, locks, complete and incomplete files.
+//! A shard's data directory: file names, locks and temporary files.
 //!
 //! | path | what it is |
 //! |---|---|
-//! | `LOCK` | locked by the process that has the directory open; holds its process id |
-//! | `wal/segment-00000001.log` | one file of the log, complete and durable |
+//! | `LOCK` | locked by the process that has the directory open; holds its PID |
+//! | `wal/segment-00000001.log` | a complete, durable WAL segment |
 //! | `pages.dat` | superblock and pages |
-//! | `*.tmp`, `wal/*.tmp` | a file that was being made; removed at start |
+//! | `*.tmp`, `wal/*.tmp` | a partly created file; removed at startup |
 //!
-//! Each of these files is also locked, through the same descriptor that is used for writing. The kernel keeps such a
-//! lock until the last write under way is done, even if the process was killed. So whoever holds the lock knows that no
-//! write of an earlier process can still reach the file.
+//! Each file is also locked through the descriptor used for writing. The kernel holds that lock until the last
+//! in-flight write completes, even if the process was killed. Acquiring it therefore proves that no write from an
+//! earlier process can still reach the file.
 //!
-//! All functions here block; none is used to handle a request.
+//! All functions block; none is on the request path.
 
 use crate::{
     disk::OpenError,
@@ -27,7 +27,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Longest wait for the last writes of a killed process.
+/// How long to wait for a killed process's in-flight writes.
 const EARLIER_WRITES_WAIT: Duration = Duration::from_secs(10);
 
 const TEMPORARY: &str = "tmp";
@@ -49,7 +49,7 @@ pub fn open_directory(directory: &Path) -> Result<File, OpenError> {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             let mut holder = String::new();
-            // Only to inform the user; the identity of the holder changes nothing.
+            // The holder's PID is only for the error message.
             let _ = lock.read_to_string(&mut holder);
             return Err(OpenError::Locked {
                 directory: directory.to_owned(),
@@ -60,8 +60,8 @@ pub fn open_directory(directory: &Path) -> Result<File, OpenError> {
     }
     remove_temporary(directory).map_err(failed)?;
     lock.rewind().map_err(failed)?;
-    // The text always has the same length, so overwriting it needs no space. If there is none at all, others are just
-    // not told who holds the lock.
+    // Fixed width, so overwriting allocates nothing. If the disk is full, other processes just cannot report the
+    // holder's PID.
     match writeln!(lock, "{:<10}", std::process::id()) {
         Err(error) if error.kind() != io::ErrorKind::StorageFull => return Err(failed(error)),
         _ => {}
@@ -127,7 +127,7 @@ pub fn create_temporary(directory: &Path, file: FileId, bytes: u64) -> io::Resul
     }
     let temporary = path(directory, file).with_added_extension(TEMPORARY);
     let created = create_scratch(&temporary, bytes).inspect_err(|_| {
-        // On a full disk this file takes the last of the space; the next attempt creates it anew in any case.
+        // On a full disk this file would hold the last free space; the next attempt recreates it anyway.
         let _ = fs::remove_file(&temporary);
     })?;
     created.try_lock()?;
@@ -144,11 +144,11 @@ pub fn create_scratch(path: &Path, bytes: u64) -> io::Result<File> {
     }
 }
 
-/// Creates a file for direct IO that loses its name at once, and is gone when it is closed.
+/// Creates a direct IO file and unlinks it, so it disappears on close.
 pub fn create_unnamed(path: &Path, bytes: u64) -> io::Result<File> {
     let created = create_scratch(path, bytes);
     let removed = fs::remove_file(path);
-    // If the file was refused, there may have been none to remove.
+    // If creation failed, there may be no file to remove.
     created.and_then(|file| removed.map(|()| file))
 }
 
@@ -167,7 +167,7 @@ pub fn reserve(directory: &Path, file: FileId, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// The directory of the log files.
+/// The WAL directory.
 pub fn wal(directory: &Path) -> PathBuf {
     directory.join("wal")
 }

@@ -1,7 +1,7 @@
-//! What a machine may lack that a node or a router needs: the one table of findings.
+//! Host environment checks for nodes and routers.
 //!
-//! Each function judges values that others have read. Its sentences are the same wherever they appear: in `evenkeel
-//! doctor`, in the error of a start that fails, and in the log.
+//! Each function evaluates values read by its caller. `evenkeel doctor`, startup errors and the log share these
+//! messages.
 
 use crate::{
     limits::{
@@ -23,34 +23,34 @@ const RAISE_FILES: &str =
 /// Clock sources that a process reads without a system call, best first.
 const FAST_CLOCKS: [&str; 3] = ["tsc", "arch_sys_counter", "kvm-clock"];
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// What it is, for example `open files`.
+    /// What was checked, such as `open files`.
     pub subject: &'static str,
-    /// What was found.
+    /// The observed value.
     pub measured: String,
-    /// What is wrong with that, if anything.
+    /// The problem, if any.
     pub fault: Option<Fault>,
 }
 
-/// What is wrong with a machine. Both texts are sentences without their full stops.
+/// A problem with the host. Both texts are sentences without a full stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// Whether a process cannot start because of this, or stops working some day. Otherwise it works, only worse.
+    /// Whether this prevents startup or eventually causes a failure, rather than only degrading service.
     pub is_fatal: bool,
-    /// What follows.
+    /// The impact.
     pub consequence: &'static str,
-    /// What to do.
+    /// How to fix it.
     pub remedy: String,
 }
 
-/// What may keep io_uring from a process.
+/// Settings that may block io_uring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Guards {
     /// The value of `kernel.io_uring_disabled`, if the kernel has it.
     pub disabled: Option<u32>,
-    /// Whether a seccomp filter looks at the system calls of the process.
+    /// Whether a seccomp filter is active.
     pub is_filtered: bool,
 }
 
@@ -67,7 +67,7 @@ impl Finding {
         Finding { fault: Some(Fault { is_fatal: true, consequence, remedy: remedy.into() }), ..self }
     }
 
-    /// Whether something will not work because of this.
+    /// Whether the finding is fatal.
     pub fn is_fatal(&self) -> bool {
         self.fault.as_ref().is_some_and(|fault| fault.is_fatal)
     }
@@ -83,7 +83,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The kernel, by its release.
+/// Checks the kernel release.
 pub fn kernel(release: &str) -> Finding {
     let found = Finding::good("kernel", format!("Linux {release}"));
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map_while(|part| part.parse::<u32>().ok());
@@ -97,7 +97,7 @@ pub fn kernel(release: &str) -> Finding {
     }
 }
 
-/// What the kernel said when it was asked for a ring, if it refused.
+/// Checks io_uring availability, given the ring creation error, if any.
 pub fn io_uring(refused: Option<&io::Error>, guards: Guards, limits: Limits) -> Finding {
     let subject = "io_uring";
     let Some(error) = refused else { return Finding::good(subject, "works") };
@@ -133,7 +133,7 @@ pub fn io_uring(refused: Option<&io::Error>, guards: Guards, limits: Limits) -> 
     }
 }
 
-/// The limit for locked memory. `is_exempt` says whether the kernel lets this process lock more for its rings.
+/// Checks the memlock limit. `is_exempt` means that the process's rings may exceed it.
 pub fn locked_memory(limit_bytes: u64, is_exempt: bool, cores: usize) -> Finding {
     let found = Finding::good("locked memory", most(limit_bytes, integer_size));
     let wanted = PINNED_BYTES as u64 * cores as u64;
@@ -148,7 +148,7 @@ pub fn locked_memory(limit_bytes: u64, is_exempt: bool, cores: usize) -> Finding
     }
 }
 
-/// The limit for open files: how many a process cannot do without, and how many it may want.
+/// Checks the open file limit against the required and desired counts.
 pub fn open_files(limit: u64, least: u64, wanted: u64) -> Finding {
     let found = Finding::good("open files", most(limit, |files| files.to_string()));
     let remedy = || format!("Raise the limit to {wanted}: {RAISE_FILES}");
@@ -164,7 +164,7 @@ pub fn open_files(limit: u64, least: u64, wanted: u64) -> Finding {
     }
 }
 
-/// The buffers that a core's socket is given.
+/// Checks the socket buffer sizes.
 pub fn socket_buffers(receive_bytes: usize, send_bytes: usize) -> Finding {
     let (receive, send) = (integer_size(receive_bytes as u64), integer_size(send_bytes as u64));
     let found = Finding::good("socket buffers", format!("{receive} to receive, {send} to send"));
@@ -177,8 +177,7 @@ pub fn socket_buffers(receive_bytes: usize, send_bytes: usize) -> Finding {
     )
 }
 
-/// The processors that a process may use, how many of them a control group's quota grants it, and how many shards want
-/// one each.
+/// Checks the allowed CPUs and the cgroup CPU quota against the shards, which need one CPU each.
 pub fn processors(allowed: usize, granted: usize, shards: usize) -> Finding {
     let has_quota = granted < allowed;
     let there = match has_quota {
@@ -201,7 +200,7 @@ pub fn processors(allowed: usize, granted: usize, shards: usize) -> Finding {
     found.poor("Shards compete for CPUs, which delays requests", remedy)
 }
 
-/// The memory that a process may use, and how much of it the named settings give away.
+/// Checks the memory limit against the total that the named settings allocate.
 pub fn memory(allowed_bytes: u64, given_bytes: u64, settings: &str) -> Finding {
     let (allowed, given) = (integer_size(allowed_bytes), integer_size(given_bytes));
     let found = Finding::good("memory", format!("{allowed}, of which {settings} may use {given}"));
@@ -212,7 +211,7 @@ pub fn memory(allowed_bytes: u64, given_bytes: u64, settings: &str) -> Finding {
     found.fatal("The kernel kills the process when it runs out of memory", remedy)
 }
 
-/// The kernel's clock source, the others that it has, and how long it takes to read the clock.
+/// Checks the clock source, given the alternatives and the cost of reading it.
 pub fn clock_source(name: &str, available: &str, reading_ns: u64) -> Finding {
     let found = Finding::good("clock source", format!("{name}, read in {reading_ns} ns"));
     if reading_ns <= CLOCK_READING_SLOW_NS {
@@ -230,7 +229,7 @@ pub fn clock_source(name: &str, available: &str, reading_ns: u64) -> Finding {
     found.poor("Every request reads the clock many times, so latency increases", remedy)
 }
 
-/// Whether a time service keeps the clock right; `None` if the kernel does not say.
+/// Checks clock synchronisation; `None` means unknown.
 pub fn time_service(is_synchronised: Option<bool>) -> Finding {
     let found = |measured: &str| Finding::good("time service", measured);
     match is_synchronised {
@@ -243,7 +242,7 @@ pub fn time_service(is_synchronised: Option<bool>) -> Finding {
     }
 }
 
-/// How long it takes until an idle core hears of a packet.
+/// Checks an idle core's wake-up latency on packet arrival.
 pub fn wake_ups(median: Duration, kernel: &str) -> Finding {
     let found = Finding::good("wake-ups", format!("{} for a packet to wake an idle core", spent(median)));
     if median <= Duration::from_millis(WAKE_UP_SLOW_MS) {
@@ -256,7 +255,7 @@ pub fn wake_ups(median: Duration, kernel: &str) -> Finding {
     found.poor("Every request to an idle core takes at least that much longer", remedy)
 }
 
-/// A directory that takes direct IO.
+/// A directory that supports direct IO.
 pub fn data_directory(directory: &Path, is_in_memory: bool) -> Finding {
     let directory = directory.display();
     match is_in_memory {
@@ -266,14 +265,14 @@ pub fn data_directory(directory: &Path, is_in_memory: bool) -> Finding {
     }
 }
 
-/// A directory whose file system refuses direct IO.
+/// A directory whose file system does not support direct IO.
 pub fn no_direct_io(directory: &Path, refused: &io::Error) -> Finding {
     let measured =
         format!("the file system of {} does not support direct IO ({refused})", directory.display());
     Finding::good("data directory", measured).fatal(NO_DATA, "Choose a directory on ext4 or xfs")
 }
 
-/// A directory in which files cannot be made or written.
+/// A directory in which files cannot be created or written.
 pub fn unusable_directory(directory: &Path, refused: &io::Error) -> Finding {
     let found =
         Finding::good("data directory", format!("{} cannot be used ({refused})", directory.display()));
@@ -290,7 +289,7 @@ pub fn unusable_directory(directory: &Path, refused: &io::Error) -> Finding {
     }
 }
 
-/// How long the disk takes to make a block durable.
+/// Checks the disk's sync latency.
 pub fn flushes(median: Duration, tail: Duration) -> Finding {
     let measured = format!("median {}, tail {}", spent(median), spent(tail));
     let found = Finding::good("flushes", measured);

@@ -1,16 +1,16 @@
-//! A thread that makes blocking calls for a core, one after the other.
+//! A thread that runs a core's blocking calls sequentially.
 
 use futures_channel::oneshot;
 use std::{io, sync::mpsc, thread};
 
 type Call = Box<dyn FnOnce() + Send>;
 
-/// The thread. It ends when this is dropped and its calls are made.
+/// Handle to the thread, which exits once this is dropped and its queued calls have run.
 #[derive(Debug)]
 pub struct Helper(mpsc::Sender<Call>);
 
 impl Helper {
-    /// Starts the thread, on the processors of the calling one.
+    /// Starts the thread with the caller's CPU affinity.
     ///
     /// # Errors
     /// No thread could be created.
@@ -22,13 +22,13 @@ impl Helper {
         Ok(Helper(sender))
     }
 
-    /// The result of a function that the thread calls.
+    /// Runs a function on the thread and returns its result.
     ///
     /// # Panics
     /// If this or an earlier function has panicked.
     pub async fn call<R: Send + 'static>(&self, function: impl FnOnce() -> R + Send + 'static) -> R {
         let (sender, result) = oneshot::channel();
-        // If either is refused, the sender of the result is dropped.
+        // If either send fails, the result sender is dropped.
         drop(self.0.send(Box::new(move || drop(sender.send(function())))));
         result.await.expect("a blocking call does not panic")
     }

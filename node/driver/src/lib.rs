@@ -1,15 +1,14 @@
-//! The interface of a storage node to the kernel: threads, io_uring, direct-IO files, UDP, timers.
+//! A storage node's kernel interface: threads, io_uring, direct IO files, UDP, timers.
 //!
-//! Everything that a core needs from Linux goes through this crate. It is the only one with unsafe code,
-//! with `io-uring` and with glommio. One core is one thread ([`run_core`]). It has a glommio executor for
-//! its tasks, and an io_uring ring of its own for all that they wait for: log writes, reads, and the
-//! readiness of its socket. The interface is safe even if it is misused: memory that the kernel may still
-//! touch belongs to the ring until the kernel has answered.
+//! All of a core's access to Linux goes through this crate, the only one that uses unsafe code, `io-uring` or glommio.
+//! A core is one thread ([`run_core`]) with a glommio executor and its own io_uring ring for WAL writes, reads and
+//! socket readiness. The API is safe even if misused: the ring owns each buffer until the kernel completes its
+//! operation.
 //!
-//! From glommio only tasks, task queues with their shares, and the placement of threads are used. Its timers and
-//! its IO would never complete, because the core sleeps in its own ring.
+//! Only glommio's tasks, weighted task queues and thread placement are used. Its timers and IO would never complete,
+//! because the core sleeps in its own ring.
 //!
-//! This crate knows nothing of what is stored or sent.
+//! This crate does not interpret the data it stores or sends.
 
 mod awake;
 mod buffer;

@@ -14,15 +14,15 @@ pub const MEMLOCK_BYTES_USUAL: u64 = 8 * 1024 * 1024;
 
 /// The oldest kernel that Evenkeel is tested on.
 pub const KERNEL_OLDEST: (u32, u32) = (6, 1);
-/// Open files of a core besides those of its disk: rings, events, timers, its socket.
+/// File descriptors per core, excluding data files: rings, events, timers, socket.
 pub const CORE_FILES: u64 = 32;
-/// Open files of a process besides those of its cores.
+/// File descriptors per process, excluding those of its cores.
 pub const PROCESS_FILES: u64 = 64;
-/// A clock that takes longer to read is slow: it needs a system call.
+/// A slower clock read implies a system call.
 pub const CLOCK_READING_SLOW_NS: u64 = 250;
 
-/// Submission entries of a core's own ring. Operations are submitted at once or a few together, so this does not limit
-/// the number of operations under way.
+/// Submission queue size of a core's ring. Operations are submitted immediately or in small batches, so this does not
+/// limit the number in flight.
 pub const RING_ENTRIES: u32 = 64;
 /// Completion entries of a core's own ring; the kernel keeps further completions in a list.
 pub const RING_COMPLETIONS: u32 = 512;
@@ -31,7 +31,7 @@ pub const RING_FILES_MAX: u32 = 256;
 /// Buffers that a core registers with its ring: one for the frame being built, two for frames being
 /// written.
 pub const RING_BUFFERS: usize = 3;
-/// Size of a registered buffer: the largest frame of the log.
+/// Size of a registered buffer: the largest WAL frame.
 pub const RING_BUFFER_BYTES: usize = 256 * 1024;
 
 /// Memory that the kernel pins for a core: its registered buffers, and those of the executor in each of three rings.
@@ -39,29 +39,29 @@ pub const PINNED_BYTES: usize = RING_BUFFERS * RING_BUFFER_BYTES + 3 * EXECUTOR_
 
 /// Size of one write of zeros when a file is created.
 pub const ZERO_SLICE_BYTES: usize = 256 * 1024;
-/// Parallel writes of zeros for the first file of a directory, because a starting node waits for it.
+/// Concurrent zero-fill writes for a directory's first file, which blocks startup.
 pub const ZERO_SLICES_IN_FLIGHT: usize = 4;
 
 /// Number of appends that the self-test makes with each strategy.
 pub const SELF_TEST_APPENDS: usize = 50;
 /// Time after which the self-test decides with the results so far.
 pub const SELF_TEST_TIME_MS: u64 = 45;
-/// The same for a test that no starting node waits for.
+/// Appends per strategy in the thorough test, which does not block startup.
 pub const THOROUGH_TEST_APPENDS: usize = 1000;
-/// The same for a test that no starting node waits for.
+/// Time limit of the thorough test.
 pub const THOROUGH_TEST_TIME_MS: u64 = 1000;
-/// A median flush that takes longer than this is slow.
+/// Median sync latency above which a disk counts as slow.
 pub const FLUSH_SLOW_MS: u64 = 2;
 /// Number of wake-ups that the self-test measures.
 pub const WAKE_UP_TESTS: usize = 9;
-/// Time after which it stops measuring wake-ups.
+/// Time limit for measuring wake-ups.
 pub const WAKE_UP_TEST_TIME_MS: u64 = 25;
 /// A median wake-up that takes longer than this causes a warning.
 pub const WAKE_UP_SLOW_MS: u64 = 1;
 
-/// Datagrams (or runs of datagrams joined by GRO) that one system call takes from the socket.
+/// Datagrams (or GRO batches) received per system call.
 pub const RECEIVE_BATCH: usize = 8;
-/// Buffer for each of them: the size of the largest run that the kernel joins.
+/// Size of each receive buffer: the largest GRO batch.
 pub const RECEIVE_BYTES: usize = 64 * 1024;
 /// Size requested for socket buffers; the kernel may grant less to ordinary users.
 pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;

@@ -1,6 +1,6 @@
-//! Reads what a machine is like, and compares it with what a process needs.
+//! Reads host properties and compares them with a process's requirements.
 //!
-//! Nothing is judged here; [`findings`] does that.
+//! The checks themselves are in [`findings`].
 
 use crate::{
     findings::{self, Finding, Guards},
@@ -18,61 +18,60 @@ use std::{
 };
 
 const CLOCK_SOURCES: &str = "/sys/devices/system/clocksource/clocksource0";
-/// The clock is read this often in a row, and this many times over. The best time counts, because others may have been
-/// interrupted.
+/// Clock reads per round, and the number of rounds. The fastest round counts, since others may have been interrupted.
 const CLOCK_READINGS: u32 = 1000;
 const CLOCK_TRIES: usize = 5;
 /// The bit of the capability to lock any amount of memory (`CAP_IPC_LOCK`).
 const MAY_LOCK: u64 = 1 << 14;
-/// The state of a process whose system calls go through a filter.
+/// Seccomp mode of a process with a filter.
 const FILTERED: u64 = 2;
 
-/// What a process is going to ask of its machine.
+/// A process's resource requirements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// Threads with a ring, a socket and a log, as the shards of a node are; none for a router.
+    /// Threads with a ring, a socket and a WAL: a node's shards; 0 for a router.
     pub cores: usize,
-    /// Shards that want a processor each.
+    /// Shards that need a CPU each.
     pub processors: usize,
-    /// Open files that it cannot do without.
+    /// Minimum number of open files.
     pub files_min: u64,
-    /// Open files that its configuration allows.
+    /// Maximum number of open files under its configuration.
     pub files: u64,
-    /// Memory that its configuration gives away; 0 if it sets no limits.
+    /// Total configured memory budget; 0 if it sets no limits.
     pub memory_bytes: u64,
-    /// The settings that do so.
+    /// The settings that make up that budget.
     pub memory_settings: &'static str,
 }
 
 impl Needs {
-    /// The needs of cores whose logs have up to this many files each.
+    /// Requirements of cores with up to `log_files` WAL segments each.
     pub fn of_cores(cores: usize, log_files: u64) -> Needs {
         let files = (log_files + CORE_FILES).saturating_mul(cores as u64).saturating_add(PROCESS_FILES);
         Needs { cores, files_min: files, files, ..Needs::default() }
     }
 }
 
-/// Looks at the machine and yields everything that matters to a process with these needs, good or not. This takes some
-/// milliseconds. Limits count as they are now, so [`raise_limits`] comes first, as in a node.
+/// Runs all checks relevant to `needs` and returns every result, good or bad. Takes a few milliseconds. Uses the
+/// current limits, so call [`raise_limits`] first, as a node does.
 ///
 /// [`raise_limits`]: crate::raise_limits
 pub fn examine(needs: &Needs) -> Vec<Finding> {
     Machine::read(needs.cores > 0).findings(needs)
 }
 
-/// What a machine is like for the process that asks.
+/// Host properties as seen by this process.
 #[derive(Debug)]
 struct Machine {
     kernel: String,
-    /// What the kernel said to a request for a ring, if it refused.
+    /// The ring creation error, if any.
     ring: Option<io::Error>,
     guards: Guards,
     limits: Limits,
     may_lock: bool,
-    /// Bytes to receive and to send.
+    /// Receive and send buffer sizes in bytes.
     socket_buffers: Option<(usize, usize)>,
     processors: usize,
-    /// Processors whose time the process is granted.
+    /// CPU quota, in CPUs.
     granted: usize,
     memory_bytes: Option<u64>,
     clock_source: String,
@@ -82,8 +81,7 @@ struct Machine {
 }
 
 impl Machine {
-    /// Makes no system call that the process would not make anyway, if a filter is active: some filters end the process
-    /// for it.
+    /// Under seccomp, makes only system calls that the process would make anyway: some filters kill on any other.
     fn read(has_cores: bool) -> Machine {
         let guards = guards();
         let processors = system::processors().len();
@@ -126,12 +124,12 @@ impl Machine {
     }
 }
 
-/// What may keep io_uring from this process.
+/// Settings that may block io_uring for this process.
 pub fn guards() -> Guards {
     Guards { disabled: system::io_uring_disabled(), is_filtered: status("Seccomp") == Some(FILTERED) }
 }
 
-/// A field of this process's status that is a number.
+/// A numeric field of the process status.
 fn status(field: &str) -> Option<u64> {
     status_in(&fs::read_to_string("/proc/self/status").ok()?, field)
 }

@@ -1,4 +1,4 @@
-//! Where other threads leave the numbers of tasks that they wake. Each core has one mailbox.
+//! Per-core queue of task ids woken by other threads.
 
 use crate::{ring::Ring, system};
 use std::{
@@ -13,7 +13,7 @@ use std::{
     },
 };
 
-/// The mailboxes of all cores of this process that run.
+/// The mailboxes of all running cores in this process.
 static MAILBOXES: Mutex<BTreeMap<u32, Arc<Shared>>> = Mutex::new(BTreeMap::new());
 static NEXT_CORE: AtomicU32 = AtomicU32::new(0);
 
@@ -34,7 +34,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Mailbox {
-    /// An empty mailbox with a number of its own.
+    /// Creates an empty mailbox with a unique id.
     ///
     /// # Errors
     /// No file could be opened.
@@ -45,12 +45,12 @@ impl Mailbox {
         Ok(Mailbox { core, shared })
     }
 
-    /// The number by which others find it.
+    /// The mailbox id.
     pub fn core(&self) -> u32 {
         self.core
     }
 
-    /// Leaves the number of a task for a core.
+    /// Posts a task id to a core.
     pub fn post(core: u32, task: u32) {
         let Some(shared) = lock(&MAILBOXES).get(&core).cloned() else { return };
         let is_first = {
@@ -63,10 +63,11 @@ impl Mailbox {
         }
     }
 
-    /// Waits for the bell, and takes what was posted.
+    /// Waits for the eventfd and drains the queue.
     pub async fn take(&self, ring: &Rc<Ring>) -> Vec<u32> {
         ring.poll(&self.shared.bell, libc::POLLIN).await;
-        // Silenced first: whoever finds the list empty from now on rings again. It may be silent already.
+        // Reset the eventfd first: from now on a sender that finds the queue empty signals it again. It may already be
+        // reset.
         drop((&self.shared.bell).read(&mut [0; 8]));
         mem::take(&mut lock(&self.shared.tasks))
     }

@@ -1,8 +1,8 @@
-//! The memory that this process may use: all of the machine's, or less if its control groups limit it.
+//! The process's memory limit: physical memory, or the cgroup limit if lower.
 
 use std::{fs, path::Path};
 
-/// Bytes of memory that this process may use; `None` if the system does not say.
+/// The memory limit in bytes; `None` if unknown.
 pub fn memory_bytes() -> Option<u64> {
     memory_bytes_of(Path::new("/"))
 }
@@ -21,8 +21,7 @@ fn memory_bytes_of(root: &Path) -> Option<u64> {
             "memory" => ("sys/fs/cgroup/memory", "memory.limit_in_bytes"),
             _ => return None,
         };
-        // A container may see its own group as the root, although the path names the group's place on the
-        // machine.
+        // A container may see its own cgroup as the root, although the path is relative to the host's hierarchy.
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
         let limit = |group| read(&Path::new(mount).join(group).join(file))?.trim().parse::<u64>().ok();
         groups.filter_map(limit).min()

@@ -1,15 +1,13 @@
-//! The core's own io_uring ring. It submits operations, takes their completions, and wakes the tasks that wait.
+//! The core's io_uring ring: submits operations, reaps completions and wakes tasks.
 //!
-//! These rules always hold:
-//! - an operation is submitted by the call that makes it, or with others, and at the latest when the core goes to sleep;
-//!   its future only waits;
-//! - memory and file of an operation stay in its slot until the kernel's last completion for it has been seen, even if
-//!   the future was dropped long before;
-//! - nothing is retried: results are passed on as the kernel gave them;
-//! - in steady state nothing is allocated per operation, except for reads into several buffers.
+//! Invariants:
+//! - an operation is submitted when called or in a batch, at the latest before the core sleeps; its future only waits;
+//! - an operation's buffer and file stay in its slot until its last completion is reaped, even if the future was
+//!   dropped;
+//! - nothing is retried: the kernel's results are returned as they are;
+//! - in steady state only vectored reads allocate.
 //!
-//! What is read from files and written to them is in `operations.rs`; the ring does not know what it means. When the core
-//! sleeps in the ring is in `waiting.rs`.
+//! File operations are in `operations.rs`, the idle loop in `waiting.rs`.
 #![expect(unsafe_code, reason = "io_uring's submission queue takes raw memory")]
 
 mod operations;
@@ -40,7 +38,7 @@ use std::{
 const ENTER_GETEVENTS: u32 = 1;
 /// Bits of an operation's user data that distinguish its completions.
 const PART_BITS: u32 = 1;
-/// User data of completions that nobody waits for.
+/// User data of completions that are ignored.
 const UNHEARD: u64 = u64::MAX;
 
 #[derive(Debug)]
@@ -62,14 +60,14 @@ pub struct Ring {
     /// Whether the kernel can leave out the completion of an operation that succeeds (Linux 5.17).
     skips: Cell<bool>,
     pool: RefCell<Option<Rc<BufferPool>>>,
-    /// When completions and timers were last looked at.
+    /// When completions and timers were last polled.
     looked: Cell<Instant>,
     reads: Rc<Reads>,
-    /// Operations are gathered instead of submitted.
+    /// Submission is deferred to form a batch.
     is_held: Cell<bool>,
 }
 
-/// Submits all operations that were made while it existed.
+/// Batching guard: submits the queued operations on drop.
 #[derive(Debug)]
 pub struct Held<'a>(&'a Ring);
 
@@ -84,17 +82,17 @@ impl Drop for Held<'_> {
 }
 
 impl Ring {
-    /// A ring that only the calling thread may use.
+    /// Creates a ring that only the calling thread may use.
     ///
     /// # Errors
-    /// The kernel's answer; see [`crate::CoreError`] for its meaning.
+    /// The OS error; see [`crate::CoreError`] for its meaning.
     pub fn new() -> io::Result<Rc<Ring>> {
         let uring = build_uring()?;
         if !uring.params().is_feature_ext_arg() {
-            // Before Linux 5.11 a sleep in the ring cannot be given a time.
+            // Before Linux 5.11, waiting on the ring cannot take a timeout.
             return Err(io::Error::from_raw_os_error(libc::ENOSYS));
         }
-        // Without a table of files, operations name descriptors. That is only a little slower.
+        // Without registered files, operations use plain descriptors, which is only slightly slower.
         let files =
             if uring.submitter().register_files_sparse(RING_FILES_MAX).is_ok() { RING_FILES_MAX } else { 0 };
         let skips = Cell::new(uring.params().is_feature_skip_cqe_on_success());
@@ -138,29 +136,29 @@ impl Ring {
         self.submit([poll_entry(fd, events)], Owned::default())
     }
 
-    /// The same without a system call of its own. The descriptor must stay open until the next [turn](Self::turn).
+    /// Like `poll`, but defers submission. The descriptor must stay open until the next [turn](Self::turn).
     pub fn poll_later(self: &Rc<Self>, fd: &impl AsFd, events: i16) -> Submission {
         self.submit_later(poll_entry(fd, events), Owned::default())
     }
 
-    /// Gathers the operations that are made until the result is dropped. The kernel then tells the device of all of
-    /// them at once, which costs about as much as to tell it of one.
+    /// Batches operations until the guard is dropped. Submitting a batch to the device costs about as much as
+    /// submitting one operation.
     pub fn hold(&self) -> Held<'_> {
         self.is_held.set(true);
         Held(self)
     }
 
-    /// Submits all operations that wait.
+    /// Submits all queued operations.
     pub fn pass_on(&self) {
         drop(Held(self));
     }
 
-    /// Passes operations to the kernel at once, unless they are [held](Self::hold).
+    /// Submits operations immediately, unless they are [held](Self::hold).
     fn submit<const N: usize>(self: &Rc<Self>, entries: [squeue::Entry; N], owned: Owned) -> Submission {
         self.submit_expecting(entries, owned, N as u8, [0; 2])
     }
 
-    /// Leaves an operation to the next [turn](Self::turn), sleep or other operation.
+    /// Defers submission to the next [turn](Self::turn), sleep or other operation.
     fn submit_later(self: &Rc<Self>, entry: squeue::Entry, owned: Owned) -> Submission {
         let was_held = self.is_held.replace(true);
         let submission = self.submit([entry], owned);
@@ -214,7 +212,7 @@ impl Ring {
                 Ok(_) => {}
                 Err(error) => match error.raw_os_error() {
                     Some(libc::EINTR) => {}
-                    // The kernel lacks memory or room for completions: make room and try again.
+                    // Out of kernel memory or completion queue space: reap and retry.
                     Some(libc::EAGAIN | libc::EBUSY) => {
                         self.reap();
                         std::thread::yield_now();
@@ -225,8 +223,8 @@ impl Ring {
         }
     }
 
-    /// Hands completions that have arrived to their operations; returns true if there were any. Makes no system call
-    /// unless operations wait to be submitted, or the kernel has more to post.
+    /// Reaps completions; returns true if there were any. Makes a system call only if operations are queued or the
+    /// kernel has more to post.
     pub fn turn(&self) -> bool {
         let pending = {
             let mut uring = self.uring.borrow_mut();
@@ -264,8 +262,7 @@ impl Ring {
                 }
             }
         }
-        // Wakers run code of others, and dropping a file's last reference calls the ring again. So both happen outside
-        // every borrow.
+        // Wakers run arbitrary code and dropping a file's last reference re-enters the ring, so no borrow may be held.
         for waker in woken.drain(..) {
             waker.wake();
         }
@@ -274,7 +271,7 @@ impl Ring {
         any
     }
 
-    /// Submits what waits, and sleeps until a completion arrives or `time` has passed; a signal may end it earlier.
+    /// Submits queued operations and sleeps until a completion, a signal or the timeout `time`.
     fn sleep(&self, time: Duration) {
         let time = types::Timespec::from(time);
         let slept =
@@ -314,7 +311,7 @@ impl Ring {
             self.reap();
         }
         if !cancelled {
-            // The kernel may still touch the memory of operations under way, so it is leaked.
+            // The kernel may still access the buffers of in-flight operations, so leak them.
             mem::forget(mem::replace(self.slots.get_mut(), Slots::with_capacity(0)));
         }
     }
@@ -357,7 +354,7 @@ fn build_uring() -> io::Result<IoUring> {
     }
 }
 
-/// An operation under way. If this is dropped, the operation still runs to its end.
+/// An in-flight operation. Dropping this does not cancel it.
 #[derive(Debug)]
 #[must_use = "an operation's result must be looked at"]
 pub struct Submission {

@@ -8,19 +8,17 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// Two clocks count as read at the same moment if at most this many ticks of the second one pass in
-/// between. That is some microseconds on most processors. If more pass, the thread was interrupted between
-/// the readings.
+/// Two clock reads count as simultaneous if at most this many ticks apart (a few microseconds on most CPUs). A larger
+/// gap means that the thread was interrupted.
 const MOMENT_TICKS: u64 = 20_000;
-/// Maximum number of attempts to read them at the same moment.
+/// Maximum attempts at a simultaneous read.
 const READINGS_MAX: usize = 4;
 
 /// glommio's tasks, the core's timers, the system's clocks and random source.
 #[derive(Clone, Copy, Debug)]
 pub struct GlommioRuntime {
     queue: TaskQueueHandle,
-    /// Time of the clock when the core began. All runtimes of a core share it, so they all give the same
-    /// time.
+    /// Clock value at core startup, shared so that all of the core's runtimes report the same time.
     origin_ns: u64,
 }
 
@@ -73,8 +71,8 @@ impl Runtime for GlommioRuntime {
     }
 }
 
-/// The time until the clock of a core shows the next multiple of `period`. Each core has a clock of its own, so the
-/// rounds of a cluster do not all come at once.
+/// Time until the core's clock reaches the next multiple of `period`. Each core has its own clock, which staggers
+/// periodic work across the cluster.
 fn rest_of_round(now_ns: u64, period: Duration) -> Duration {
     let period_ns = u64::try_from(period.as_nanos()).unwrap_or(u64::MAX).max(1);
     Duration::from_nanos(period_ns - now_ns % period_ns)

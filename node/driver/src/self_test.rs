@@ -1,8 +1,8 @@
-//! Measures which way of making a write durable is faster on this machine, and how long a wake-up takes.
+//! Startup self-test: picks the faster sync strategy and measures wake-up latency.
 //!
-//! A write with `RWF_DSYNC` wakes its core once. One that is linked to an fdatasync wakes it twice, and a thread of
-//! the kernel besides. But on some machines the first kind stalls, and takes thirty times as long. So a starting node
-//! writes a few blocks in both ways, taking turns, and links its writes only if that is plainly faster.
+//! An `RWF_DSYNC` write wakes its core once. A write linked to an fdatasync wakes it twice, plus a kernel thread. But
+//! on some machines the former stalls and takes thirty times as long. A starting node therefore alternates a few writes
+//! of each kind and uses linked writes only if they are clearly faster.
 
 use crate::{
     disk::SyncStrategy,
@@ -19,8 +19,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Writes are linked if the others take more than so many times as long. Chance makes smaller differences, and equal
-/// machines would choose differently (decision 0014).
+/// Use linked writes if `RWF_DSYNC` is slower by more than this factor. Smaller differences are noise and would make
+/// identical machines choose differently (decision 0014).
 const PLAINLY_SLOWER: u64 = 2;
 
 /// Results of the self-test. Times are for durable appends of one block, one at a time.
@@ -47,20 +47,20 @@ pub struct Latency {
     pub tail_ns: u64,
 }
 
-/// How much a test measures.
+/// Limits of a self-test run.
 #[derive(Clone, Copy, Debug)]
 pub struct Effort {
-    /// Most appends with each strategy.
+    /// Maximum appends per strategy.
     appends_max: usize,
-    /// Time after which the results so far must do.
+    /// Time limit.
     time: Duration,
 }
 
 impl Effort {
-    /// What a starting node can wait for.
+    /// For node startup.
     pub const QUICK: Effort =
         Effort { appends_max: SELF_TEST_APPENDS, time: Duration::from_millis(SELF_TEST_TIME_MS) };
-    /// What a person can wait for.
+    /// For interactive use.
     pub const THOROUGH: Effort =
         Effort { appends_max: THOROUGH_TEST_APPENDS, time: Duration::from_millis(THOROUGH_TEST_TIME_MS) };
 }
@@ -91,7 +91,7 @@ pub async fn run(ring: &Rc<Ring>, scratch: &Rc<RingFile>, effort: Effort) -> io:
     Ok(SelfTest { chosen, appends, linked, dsync, wake_up: wake::self_test(ring).await? })
 }
 
-/// Medians decide: the tail of some dozen writes is that of whatever else the machine does.
+/// Compares medians: the tail of a few dozen writes is noise from other activity.
 fn choose(linked: Latency, dsync: Latency) -> SyncStrategy {
     match dsync.p50_ns > PLAINLY_SLOWER.saturating_mul(linked.p50_ns) {
         true => SyncStrategy::Linked,

@@ -1,10 +1,10 @@
-//! Memory for pages: slots of whole blocks, cut from regions of a megabyte.
+//! Slab allocator for pages: block-multiple slots in 1 MiB regions.
 //!
-//! A general allocator puts a header before each piece of memory. If the piece is aligned to a block, that costs up to
-//! a whole block: half as much again for a page of two blocks. Here a page takes only its own length.
+//! A general-purpose allocator prepends a header, which wastes up to a block per block-aligned allocation: 50% for a
+//! two-block page. Slabs have no such overhead.
 //!
-//! A region holds slots of one length. Returned slots are reused, first those of the region at the lowest address, so
-//! that other regions become empty. An empty region goes back to the system unless it is the last one with room.
+//! Each region holds slots of one size. Free slots in the lowest-addressed region are reused first, so that other
+//! regions drain. An empty region is freed unless it is the last one with free slots.
 #![expect(unsafe_code, reason = "aligned allocation")]
 
 use evenkeel_host::{BLOCK_BYTES, BURST_BYTES};
@@ -18,10 +18,9 @@ use std::{
 
 /// Size and alignment of a region in bytes.
 const REGION_BYTES: usize = 1 << 20;
-/// The longest slot for a page: too few longer ones would fit into a region.
+/// Largest page slot: too few larger ones would fit in a region.
 const SLOT_BLOCKS_MAX: usize = 32;
-/// Blocks of a burst of pages to be written. A few bursts are always in use, and their memory should not be requested
-/// from the system and returned each time.
+/// Blocks per write burst. A few bursts are always in use, so their memory is pooled too.
 const BURST_BLOCKS: usize = BURST_BYTES / BLOCK_BYTES;
 
 const REGION_LAYOUT: Layout = match Layout::from_size_align(REGION_BYTES, REGION_BYTES) {
@@ -63,9 +62,9 @@ struct Class {
 #[derive(Debug)]
 struct Region {
     start: NonNull<u8>,
-    /// Returned slots.
+    /// Freed slots.
     free: Vec<u16>,
-    /// The first slot that was never used; none of the later ones was.
+    /// This slot and all later ones have never been used.
     unused_from: usize,
     used: usize,
 }
@@ -100,7 +99,8 @@ impl Drop for Region {
 }
 
 impl Slabs {
-    /// A slot of `bytes`, a number of whole blocks. It may still have old content. `None` if no slot is that long.
+    /// Allocates a slot of `bytes`, a multiple of the block size. May contain stale data. `None` if there is no such
+    /// size class.
     pub fn slot(self: &Rc<Self>, bytes: usize) -> Option<Slot> {
         let blocks = bytes / BLOCK_BYTES;
         let mut classes = self.classes.borrow_mut();

@@ -1,7 +1,7 @@
-//! A table of operations under way, or of tasks. Its indices are stable and are reused without allocating.
+//! A slab of in-flight operations or tasks, with stable indices that are reused without allocating.
 //!
-//! An index is the kernel's only name for an operation. So a slot is only given to another operation when
-//! the kernel has finished with the last one. This module knows nothing of rings.
+//! The kernel identifies an operation only by its index, so a slot is reused only after the kernel has completed the
+//! previous operation.
 
 /// Values by index, with a free list.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl<T> Slots<T> {
         self.entries.get_mut(index as usize)?.as_mut()
     }
 
-    /// All indices that have been given out.
+    /// All indices allocated so far.
     pub fn indices(&self) -> std::ops::Range<u32> {
         0..self.entries.len() as u32
     }

@@ -1,4 +1,4 @@
-//! Small queries to the kernel: limits, io_uring's switches, file locks, socket buffers.
+//! System call wrappers: resource limits, io_uring settings, file locks, socket buffers.
 #![expect(unsafe_code, reason = "system calls that the standard library lacks")]
 
 use std::{
@@ -8,12 +8,12 @@ use std::{
     path::Path,
 };
 
-/// The limits of this process that a node depends on, as they stand after [`raise_limits`].
+/// The resource limits that a node depends on, after [`raise_limits`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Memory that may be locked, in bytes; `u64::MAX` for no limit.
     pub memlock_bytes: u64,
-    /// Files that may be open.
+    /// Maximum open files.
     pub files: u64,
 }
 
@@ -42,14 +42,14 @@ fn limit(resource: libc::__rlimit_resource_t) -> Option<libc::rlimit> {
     (unsafe { libc::getrlimit(resource, &raw mut limit) } == 0).then_some(limit)
 }
 
-/// Keeps the kernel from giving this process huge pages. They take more memory than was requested, and a page fault
-/// that zeroes one takes a hundred times as long as another.
+/// Disables transparent huge pages. They inflate memory use, and a fault that zeroes one is a hundred times slower than
+/// a normal one.
 pub fn forgo_huge_pages() {
-    // SAFETY: this option takes integers only. Where the kernel does not know it, there is nothing to forgo.
+    // SAFETY: this option takes integers only. A kernel without it has nothing to disable.
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
 }
 
-/// The limits as they stand now.
+/// The current limits.
 pub fn limits() -> Limits {
     let soft = |resource| limit(resource).map_or(0, |limit| limit.rlim_cur);
     Limits { memlock_bytes: soft(libc::RLIMIT_MEMLOCK), files: soft(libc::RLIMIT_NOFILE) }
@@ -67,22 +67,22 @@ pub fn event() -> io::Result<File> {
     if event < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the descriptor was just made and is owned by nobody else.
+    // SAFETY: the descriptor was just created and has no other owner.
     Ok(unsafe { File::from_raw_fd(event) })
 }
 
-/// The running kernel's release, for example `6.12.90`; empty if the system does not say.
+/// The kernel release, such as `6.12.90`; empty if unknown.
 pub fn kernel_release() -> String {
     std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim().to_owned()
 }
 
-/// Whether a file system lives in memory only, as far as the kernel says.
+/// Whether the kernel reports the file system as memory-backed.
 pub fn is_memory_backed(path: &Path) -> bool {
     let kinds = [libc::TMPFS_MAGIC, 0x8584_58f6_u32 as i64];
     file_system(path).is_some_and(|status| kinds.contains(&status.f_type))
 }
 
-/// Bytes that ordinary users may still write to a file system; `None` if the kernel does not say.
+/// Free bytes available to unprivileged users; `None` if unknown.
 pub fn free_bytes(path: &Path) -> Option<u64> {
     file_system(path).map(|status| status.f_bavail.saturating_mul(status.f_bsize as u64))
 }
@@ -96,7 +96,7 @@ fn file_system(path: &Path) -> Option<libc::statfs> {
     (result == 0).then_some(status)
 }
 
-/// Nanoseconds since the machine started. They include the time that it slept, so that leases run out meanwhile.
+/// Nanoseconds since boot, including suspend, so that leases expire during it.
 pub fn boot_ns() -> u64 {
     clock_ns(libc::CLOCK_BOOTTIME)
 }
@@ -109,7 +109,7 @@ fn clock_ns(clock: libc::clockid_t) -> u64 {
     now.tv_sec.cast_unsigned() * 1_000_000_000 + now.tv_nsec.cast_unsigned()
 }
 
-/// Whether a time service keeps the machine's clock right; `None` if the kernel does not say.
+/// Whether the system clock is synchronised; `None` if unknown.
 pub fn is_clock_synchronised() -> Option<bool> {
     // SAFETY: all-zero bytes are a valid `timex`, a structure of integers. Without a mode, nothing is changed.
     let mut clock: libc::timex = unsafe { std::mem::zeroed() };
@@ -118,9 +118,8 @@ pub fn is_clock_synchronised() -> Option<bool> {
     (result >= 0).then_some(clock.status & libc::STA_UNSYNC == 0)
 }
 
-/// Ticks of the processor's counter, if that counts at the same rate whatever the processor does. It continues when a
-/// virtual machine and its clocks are stopped. Otherwise nanoseconds of the clock that does not count the machine's
-/// sleep.
+/// The CPU's timestamp counter, if invariant. It keeps running while a VM and its clocks are paused. Falls back to
+/// nanoseconds on the clock that excludes suspend.
 pub fn ticks() -> u64 {
     #[cfg(target_arch = "x86_64")]
     if has_steady_counter() {
@@ -142,7 +141,7 @@ fn has_steady_counter() -> bool {
     *IS_STEADY
 }
 
-/// Numbers of the processors that this process may use; empty if the system does not say.
+/// The CPUs that this process may use; empty if unknown.
 pub fn processors() -> Vec<usize> {
     // SAFETY: all-zero bytes are a valid `cpu_set_t`, a set of bits.
     let mut allowed: libc::cpu_set_t = unsafe { std::mem::zeroed() };

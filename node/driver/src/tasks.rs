@@ -1,11 +1,10 @@
-//! Knows which tasks of a core are ready, so that the core knows when it may sleep.
+//! Tracks ready tasks, so that the core knows when it may sleep.
 //!
-//! glommio runs the tasks, but does not tell whether any is ready. So each task is [`Counted`]: its future gets a waker
-//! of this module, which counts the task as ready and then wakes it in glommio. Such a waker is only two numbers, that
-//! of the core and that of the task. It is free to copy and to drop, on any thread. One that outlives its task may wake
-//! a later task in vain.
+//! glommio does not expose whether any task is ready. Each task is therefore wrapped in [`Counted`], whose waker counts
+//! it as ready and then wakes it in glommio. The waker is just a core id and a task id, free to clone and drop on any
+//! thread. One that outlives its task may wake a later task spuriously.
 //!
-//! Other threads leave the number of the task in the core's [`Mailbox`].
+//! Other threads post the task id to the core's [`Mailbox`].
 #![expect(unsafe_code, reason = "wakers without memory, and a future that is pinned within another")]
 
 use crate::{mailbox::Mailbox, slots::Slots};
@@ -22,7 +21,7 @@ thread_local! {
 }
 
 struct Tasks {
-    /// The number of the core's mailbox.
+    /// The core's mailbox id.
     core: u32,
     slots: Slots<Task>,
     ready: usize,
@@ -30,7 +29,7 @@ struct Tasks {
 }
 
 struct Task {
-    /// Wakes it in glommio; known from its first turn on.
+    /// The glommio waker, set on the first poll.
     waker: Option<Waker>,
     is_ready: bool,
 }
@@ -49,7 +48,7 @@ fn with_tasks<T>(act: impl FnOnce(&mut Tasks) -> T) -> T {
     TASKS.with_borrow_mut(|tasks| act(tasks.as_mut().expect("tasks run on the thread of a core")))
 }
 
-/// Makes this thread that of the core with this mailbox.
+/// Binds this thread to the core that owns `mailbox`.
 pub fn begin(mailbox: &Mailbox) {
     TASKS.set(Some(Tasks {
         core: mailbox.core(),
@@ -64,7 +63,7 @@ pub fn is_core_thread() -> bool {
     TASKS.try_with(|tasks| tasks.try_borrow().map_or(true, |tasks| tasks.is_some())).unwrap_or(false)
 }
 
-/// Ends all tasks: each is dropped at its next turn, which comes at once.
+/// Cancels all tasks: each is woken and dropped on its next poll.
 pub fn end() {
     with_tasks(|tasks| {
         tasks.has_ended = true;
@@ -103,11 +102,11 @@ fn wake_by_numbers(numbers: *const ()) {
 
 fn waker(core: u32, number: u32) -> Waker {
     let numbers = ptr::without_provenance((core as usize) << u32::BITS | number as usize);
-    // SAFETY: the functions never follow the pointer, and any thread may call them at any time.
+    // SAFETY: the functions never dereference the pointer, and any thread may call them at any time.
     unsafe { Waker::new(numbers, &WAKERS) }
 }
 
-/// The future of a task. It counts as ready until its first turn, and yields nothing if the core ends before it does.
+/// Wraps a task's future. Counts as ready until first polled, and resolves to `None` if the core stops first.
 pub struct Counted<F> {
     number: u32,
     future: F,

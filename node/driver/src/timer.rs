@@ -1,5 +1,4 @@
-//! The timers of a core: a list by time. They cost the kernel nothing, because the core only tells it how long it may
-//! sleep ([`next`]).
+//! A core's timers, ordered by deadline. They use no kernel timers: the earliest ([`next`]) sets the sleep timeout.
 
 use std::{
     cell::RefCell,
@@ -9,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// When a timer is due, and a number that tells it from others of that time.
+/// Deadline and a unique tie-breaker.
 type Key = (Instant, u64);
 
 struct Timers {
@@ -66,7 +65,7 @@ impl Timer {
             timers.made += 1;
             timers.waiting.insert(*self.key.get_or_insert((due, timers.made)), waker)
         });
-        // Dropping a waker may run code of others.
+        // Dropping a waker may run arbitrary code.
         drop(former);
         Poll::Pending
     }

@@ -1,4 +1,4 @@
-//! What only a running core shows: how soon it wakes up, and how soon the disk makes its writes durable.
+//! Checks that need a running core: wake-up latency and disk sync latency.
 
 use crate::{
     core::{CoreConfig, CoreError, Placement, run_core},
@@ -14,8 +14,8 @@ use std::{fs::File, io, path::Path, rc::Rc, time::Duration};
 
 const NAME: &str = "doctor";
 
-/// Starts a core and measures wake-ups, and writes to the disk on which a directory is or will be. This takes about a
-/// second, and nothing is left there.
+/// Starts a core and measures wake-ups and writes on the disk that holds, or will hold, `directory`. Takes about a
+/// second and leaves no files.
 ///
 /// # Errors
 /// The core could not be started.
@@ -29,7 +29,7 @@ pub fn try_core(directory: &Path) -> Result<Vec<Finding>, CoreError> {
     core.join()?.map_err(|error| CoreError::Start { name: NAME.to_owned(), reason: error.to_string() })
 }
 
-/// The directory, or else the nearest one above it that is there.
+/// The directory or its nearest existing ancestor.
 fn present(directory: &Path) -> &Path {
     let mut named = directory.ancestors().filter(|ancestor| !ancestor.as_os_str().is_empty());
     named.find(|ancestor| ancestor.exists()).unwrap_or(Path::new("."))
@@ -59,7 +59,7 @@ async fn measure(ring: &Rc<Ring>, directory: &Path) -> io::Result<Vec<Finding>> 
     Ok(found)
 }
 
-/// A file under a name that nobody can guess, because the directory may be open to others.
+/// Creates a file with an unguessable name, since the directory may be shared.
 fn scratch(directory: &Path) -> io::Result<File> {
     let random = getrandom::u64().expect("the kernel's random source works on every supported kernel");
     files::create_unnamed(&directory.join(format!("evenkeel-{random:016x}.tmp")), ZERO_SLICE_BYTES as u64)

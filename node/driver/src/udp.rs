@@ -37,7 +37,7 @@ impl ReceiveBatch {
         }
     }
 
-    /// Whether there was no room for more. Otherwise the socket was drained.
+    /// Whether the batch is full. If not, the socket was drained.
     pub fn is_full(&self) -> bool {
         self.filled == RECEIVE_BATCH
     }
@@ -55,14 +55,14 @@ impl ReceiveBatch {
     }
 }
 
-/// One datagram, or several from one sender that the kernel joined.
+/// One datagram, or several from one sender coalesced by GRO.
 #[derive(Clone, Copy, Debug)]
 pub struct Received<'a> {
     /// The sender.
     pub remote: SocketAddr,
     /// The local address it was sent to.
     pub local_ip: Option<IpAddr>,
-    /// The congestion mark.
+    /// The ECN codepoint.
     pub ecn: Option<EcnCodepoint>,
     /// The datagrams, one after the other.
     pub bytes: &'a [u8],
@@ -87,10 +87,10 @@ impl UdpSocket {
         Ok(UdpSocket { socket, state, ring })
     }
 
-    /// The address the socket is bound to.
+    /// The socket's local address.
     ///
     /// # Errors
-    /// What the system said.
+    /// The OS error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
@@ -100,18 +100,18 @@ impl UdpSocket {
         self.state.max_gso_segments()
     }
 
-    /// Whether the network may split datagrams, so that their size proves nothing.
+    /// Whether datagrams may be fragmented, which invalidates MTU probes.
     pub fn may_fragment(&self) -> bool {
         self.state.may_fragment()
     }
 
-    /// Receives the datagrams that have arrived; returns false if there are none.
+    /// Receives pending datagrams; returns false if there are none.
     ///
     /// # Panics
-    /// If the batch has no memory.
+    /// If the batch has no buffers.
     ///
     /// # Errors
-    /// The error of the system, unless it only says that there is nothing to receive.
+    /// Any OS error other than `WouldBlock`.
     pub fn try_receive(&self, batch: &mut ReceiveBatch) -> io::Result<bool> {
         batch.filled = 0;
         let mut chunks = batch.memory.chunks_exact_mut(RECEIVE_BYTES);
@@ -127,18 +127,17 @@ impl UdpSocket {
         Ok(true)
     }
 
-    /// Sends at once; returns false if the socket's buffer is full. After any other error the datagram
-    /// counts as lost on the way.
+    /// Sends immediately; returns false if the socket buffer is full. Any other error is treated as packet loss.
     pub fn try_send(&self, transmit: &Transmit<'_>) -> bool {
         self.state.send((&self.socket).into(), transmit).is_ok()
     }
 
-    /// Resolves when there may be something to receive.
+    /// Resolves when the socket may be readable.
     pub async fn readable(&self) {
         self.ring.poll(&self.socket, libc::POLLIN).await;
     }
 
-    /// Resolves when there may be room to send.
+    /// Resolves when the socket may be writable.
     pub async fn writable(&self) {
         self.ring.poll(&self.socket, libc::POLLOUT).await;
     }
@@ -146,7 +145,7 @@ impl UdpSocket {
 
 impl Drop for UdpSocket {
     fn drop(&mut self) {
-        // A request for its readiness may still name the descriptor, which another file is about to get.
+        // A queued poll may still refer to the descriptor, which is about to be reused.
         self.ring.pass_on();
     }
 }
@@ -160,10 +159,10 @@ fn unbound(domain: Domain) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// The sizes of the buffers that a socket is given, in bytes: to receive and to send.
+/// The receive and send buffer sizes that the kernel grants, in bytes.
 pub fn granted_buffers() -> io::Result<(usize, usize)> {
     let socket = unbound(Domain::IPV4)?;
-    // The kernel counts its own bookkeeping too, and tells twice the size.
+    // The kernel reports twice the size, to include its bookkeeping.
     Ok((socket.recv_buffer_size()? / 2, socket.send_buffer_size()? / 2))
 }
 
@@ -177,7 +176,7 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// Whether an attempt to receive makes sense.
+    /// Whether the socket may be readable.
     pub fn is_ready(&mut self) -> bool {
         if self.waiting.as_ref().is_some_and(Submission::is_done) {
             self.waiting = None;

@@ -61,7 +61,7 @@ impl Alarm {
 pub async fn self_test(ring: &Rc<Ring>) -> io::Result<Duration> {
     let start = Instant::now();
     let mut alarm = Alarm::new(ring)?;
-    // On a busy machine the first one may take all the time that there is.
+    // On a busy machine the first sample may use up the time limit.
     let mut times = vec![alarm.ring().await?.elapsed()];
     while times.len() < WAKE_UP_TESTS && start.elapsed() < Duration::from_millis(WAKE_UP_TEST_TIME_MS) {
         times.push(alarm.ring().await?.elapsed());

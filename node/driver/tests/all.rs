@@ -1,4 +1,4 @@
-//! Tests of this crate in one program: the executor beneath them is compiled once. `disk` is a program of its own.
+//! The crate's tests in one binary, so the executor is compiled once. `disk` is a separate binary.
 
 mod pages;
 mod udp;

@@ -1,4 +1,4 @@
-//! The disk on a real file system: everything appended is there after it is opened again.
+//! Disk tests on a real file system: all appends survive a reopen.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use evenkeel_driver::{

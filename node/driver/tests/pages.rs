@@ -1,4 +1,4 @@
-//! The pages of a shard on a real file system.
+//! Page file tests on a real file system.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use evenkeel_driver::{Core, CoreConfig, DiskConfig, Placement, SyncStrategy, run_core};

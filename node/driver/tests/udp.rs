@@ -8,7 +8,7 @@ fn loopback() -> SocketAddr {
     "127.0.0.1:0".parse().unwrap()
 }
 
-/// Receives `wanted` datagrams, each separated from its run.
+/// Receives `wanted` datagrams, splitting GRO batches.
 async fn receive(socket: &UdpSocket, wanted: usize) -> Vec<(SocketAddr, Vec<u8>)> {
     let mut batch = ReceiveBatch::new();
     let mut datagrams = Vec::new();
@@ -73,7 +73,7 @@ fn datagrams_sent_as_one_batch_come_back_one_by_one() {
     core.unwrap().join().unwrap();
 }
 
-/// Runs both futures to their ends, in one task.
+/// Runs both futures to completion in one task.
 trait AwaitWith: Future<Output = ()> + Sized {
     async fn await_with(self, other: impl Future<Output = ()>) {
         let (mut first, mut second) = (std::pin::pin!(self), std::pin::pin!(other));

@@ -1,4 +1,4 @@
-//! A core sleeps when no task is ready, and only then. Each test that ends shows that no wake-up was lost.
+//! A core sleeps if and only if no task is ready. A lost wake-up would hang these tests.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 

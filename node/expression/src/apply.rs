@@ -1,8 +1,7 @@
-//! Runs an update: first everything is read from the item as it was, then the changes are written path by path.
+//! Applies an update: reads all operands from the old item, then writes the changes path by path.
 //!
-//! Writes are made in the order of their paths, whatever their order in the expression, so that elements appended to a
-//! list stand in the order of their indexes. Removals come last and go from the back, so that every index still means
-//! what it meant in the item as it was.
+//! Writes run in path order, not expression order, so that elements appended to a list end up in index order. Removals
+//! run last and in reverse, so that every index refers to the old item.
 
 use crate::codec::UpdateView;
 use crate::path::{Path, Step};
@@ -11,17 +10,16 @@ use evenkeel_model::limits::ITEM_BYTES_MAX;
 use evenkeel_model::number::NumberError;
 use evenkeel_model::{Attribute, AttributeValue, Attributes, ItemView};
 
-/// Most bytes that the operands of one update may hold together: a few times the size of an item. Larger operands could
-/// only make an item that is too large.
+/// Maximum total operand size of one update: a few times the item limit. More could only produce an oversized item.
 const OPERAND_BYTES_MAX: usize = 8 * ITEM_BYTES_MAX;
 
-/// Why an update was not made. The texts are DynamoDB's own.
+/// Why an update failed. The messages are DynamoDB's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpdateError {
     /// A path leads through something that is missing, or that is not a map or list.
     #[error("The document path provided in the update expression is invalid for update")]
     Path,
-    /// An operand is a path at which there is nothing.
+    /// An operand's path does not exist.
     #[error("The provided expression refers to an attribute that does not exist in the item")]
     Missing,
     /// An operand has the wrong type for its operation.
@@ -53,8 +51,8 @@ enum Container<'a> {
 }
 
 impl UpdateView<'_> {
-    /// The item after the update. If there is no item yet, it is made from the key attributes in `key`. If such an
-    /// update only removes things, there is still no item afterwards.
+    /// Returns the updated item. A missing item is created from the key attributes in `key`, unless the update only
+    /// removes.
     ///
     /// # Errors
     /// See [`UpdateError`]; nothing was changed.
@@ -273,7 +271,7 @@ fn entry<'a>(container: Container<'a>, step: &Step) -> Result<Entry<'a>, UpdateE
     }
 }
 
-/// Puts a value at a step: it replaces the present value or is added. Behind the end of a list it is appended.
+/// Inserts or replaces the value at a step. An index past the end of a list appends.
 fn put(container: Container<'_>, step: &Step, value: AttributeValue) -> Result<(), UpdateError> {
     match (entry(container, step)?, step) {
         (Entry::There(found), _) => *found = value,

@@ -1,4 +1,4 @@
-//! Programs as bytes: the sender archives them, and the node that runs them checks them.
+//! Program serialization: the sender encodes with rkyv, and the executing node validates.
 
 use crate::condition::{ArchivedCondition, Condition};
 use crate::update::{ArchivedUpdate, Update};
@@ -15,7 +15,7 @@ use rkyv::{Portable, Serialize};
 
 /// How deep the archive of a program nests: a value in a list of operands of a list of tests.
 const ARCHIVE_DEPTH_MAX: usize = 2 * NESTING_LEVELS_READ_MAX + 12;
-/// Most bytes of a program: an expression and the values it may carry, with room for their archive.
+/// Maximum program size: an expression, its values and the encoding overhead.
 const PROGRAM_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Why bytes are not a program.
@@ -74,7 +74,7 @@ impl Update {
 pub struct ConditionView<'a>(&'a ArchivedCondition);
 
 impl<'a> ConditionView<'a> {
-    /// Checks bytes from outside.
+    /// Validates untrusted bytes.
     ///
     /// # Errors
     /// Anything that is not a condition which can be run.
@@ -94,7 +94,7 @@ impl<'a> ConditionView<'a> {
 pub struct UpdateView<'a>(pub(crate) &'a ArchivedUpdate);
 
 impl<'a> UpdateView<'a> {
-    /// Checks bytes from outside.
+    /// Validates untrusted bytes.
     ///
     /// # Errors
     /// Anything that is not an update which can be run.

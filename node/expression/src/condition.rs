@@ -10,19 +10,19 @@ use evenkeel_model::{ArchivedAttributeValue, AttributeValue, ItemView, Number};
 use rkyv::{Archive, Serialize};
 use std::cmp::Ordering;
 
-/// Most operators and functions in one expression, as DynamoDB counts them.
+/// Maximum operators and functions per expression, as DynamoDB counts them.
 pub const OPERATORS_MAX: usize = 300;
-/// Most results that can wait to be combined.
+/// Maximum depth of the evaluation stack.
 const WAITING_MAX: usize = 2 * OPERATORS_MAX;
 
-/// A value that a test looks at.
+/// An operand of a test.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq)]
 pub enum Operand {
-    /// What the item holds at a path.
+    /// The value at a path.
     Path(Path),
     /// A constant.
     Value(AttributeValue),
-    /// The size of what the item holds at a path.
+    /// The size of the value at a path.
     Size(Path),
 }
 
@@ -43,7 +43,7 @@ pub enum Comparator {
     GreaterOrEqual,
 }
 
-/// A question with the answer yes or no.
+/// A predicate.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq)]
 pub enum Test {
     /// A comparison of two values.
@@ -52,22 +52,22 @@ pub enum Test {
     Between(Operand, Operand, Operand),
     /// The first equals one of the others.
     In(Operand, Vec<Operand>),
-    /// There is something at the path.
+    /// The path exists.
     Exists(Path),
-    /// There is nothing at the path.
+    /// The path does not exist.
     NotExists(Path),
     /// The value at the path has the type that the operand, a string, names.
     Type(Path, Operand),
     /// The first begins with the second.
     BeginsWith(Operand, Operand),
-    /// The first holds the second.
+    /// The first contains the second.
     Contains(Operand, Operand),
 }
 
 /// One step of combining the tests' results.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Logic {
-    /// The result of the test of this number.
+    /// The result of the test at this index.
     Test(u16),
     /// Whether both of the last two are true.
     And,
@@ -87,13 +87,13 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// That an attribute has this value.
+    /// Requires an attribute to have this value.
     pub fn equals(attribute: &str, value: AttributeValue) -> Condition {
         let (path, value) = (Operand::Path(Path::attribute(attribute)), Operand::Value(value));
         Condition::of(Test::Compare(Comparator::Equal, path, value))
     }
 
-    /// That there is no such attribute.
+    /// Requires an attribute to be absent.
     pub fn absent(attribute: &str) -> Condition {
         Condition::of(Test::NotExists(Path::attribute(attribute)))
     }
@@ -116,7 +116,7 @@ impl Condition {
         self.logic.push(logic);
     }
 
-    /// Every path that the condition looks at.
+    /// Every path that the condition reads.
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
         fn of(operand: &Operand) -> Option<&Path> {
             match operand {
@@ -138,7 +138,7 @@ impl Condition {
     }
 }
 
-/// What an operand stands for in an item.
+/// An operand resolved against an item.
 enum Found<'a> {
     Value(&'a ArchivedAttributeValue),
     Size(Number),

@@ -1,16 +1,16 @@
-//! Programs that travel to the owner of an item and are run there: conditions and updates.
+//! Conditions and updates, as programs that run on the node that owns the item.
 //!
-//! A router resolves the placeholders of DynamoDB's expressions and parses them into [`Condition`] and [`Update`]. Both
-//! are archived by rkyv, sent as bytes, checked where they arrive ([`ConditionView::check`], [`UpdateView::check`]) and
-//! run under the latch of the key.
+//! A router resolves the placeholders of DynamoDB expressions and parses them into [`Condition`] and [`Update`]. Both
+//! are serialized with rkyv, validated on arrival ([`ConditionView::check`], [`UpdateView::check`]) and run under the
+//! key's latch.
 //!
 //! - A condition runs on the stored item in place, without decoding it.
-//! - Programs from outside are checked before they run: nothing in them can panic, loop or overflow the
-//!   stack, and a run takes time in proportion to the program and the item.
-//! - An update reads everything it needs from the item as it was, then writes.
+//! - A validated program cannot panic, loop or overflow the stack, and runs in time proportional to the program and the
+//!   item.
+//! - An update reads all its operands from the old item before it writes.
 //!
-//! The texts of [`UpdateError`] are DynamoDB's own. This crate knows neither the expression language nor
-//! where items are.
+//! The messages of [`UpdateError`] are DynamoDB's. This crate knows neither the expression language nor where items are
+//! stored.
 
 mod apply;
 mod codec;

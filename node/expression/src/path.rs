@@ -1,4 +1,4 @@
-//! Paths into documents: where in an item a value is.
+//! Document paths.
 
 use evenkeel_model::{ArchivedAttributeValue, ItemView};
 use rkyv::{Archive, Serialize};
@@ -13,7 +13,7 @@ pub enum Step {
     Index(u32),
 }
 
-/// Where in an item a value is; begins with the name of an attribute.
+/// The location of a value in an item. It starts with an attribute name.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Path(Vec<Step>);
 
@@ -92,7 +92,7 @@ impl ArchivedPath {
         Some(value)
     }
 
-    /// The path itself, off the read path.
+    /// An owned copy; not for the read path.
     pub(crate) fn to_path(&self) -> Path {
         let step = |step: &ArchivedStep| match step {
             ArchivedStep::Name(name) => Step::Name(name.as_str().to_owned()),

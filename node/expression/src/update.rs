@@ -1,7 +1,7 @@
-//! Updates: the changes with their paths, and the operands from which new values are made.
+//! Updates: actions on paths, and the operands that compute new values.
 //!
-//! Operands are trees, stored as a flat list: each refers only to earlier ones, and each is referred to at most once.
-//! So a program from outside can neither loop nor grow when it runs.
+//! Operand trees are stored as a flat list: each operand refers only to earlier ones and is referenced at most once. So
+//! an untrusted program can neither loop nor expand when it runs.
 
 use crate::path::{ArchivedPath, Path};
 use evenkeel_model::AttributeValue;
@@ -10,13 +10,13 @@ use rkyv::{Archive, Serialize};
 /// A value to be set.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq)]
 pub enum SetOperand {
-    /// What the item holds at a path; an error if there is nothing.
+    /// The value at a path; an error if it is missing.
     Path(Path),
     /// A constant.
     Value(AttributeValue),
-    /// What the item holds at a path, or else the operand of this number.
+    /// The value at a path, or else the operand at this index.
     IfNotExists(Path, u16),
-    /// The elements of two lists.
+    /// The concatenation of two lists.
     ListAppend(u16, u16),
     /// The sum of two numbers.
     Plus(u16, u16),
@@ -27,7 +27,7 @@ pub enum SetOperand {
 /// One change of an item.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq)]
 pub enum Action {
-    /// The operand of this number is put at the path.
+    /// Sets the path to the operand at this index.
     Set(Path, u16),
     /// The value at the path is removed.
     Remove(Path),
@@ -42,7 +42,7 @@ pub enum Action {
 pub struct Update {
     /// The operands that values are made from; each refers to earlier ones only.
     pub operands: Vec<SetOperand>,
-    /// The changes; no path is the beginning of another.
+    /// The actions. No path is a prefix of another.
     pub actions: Vec<Action>,
 }
 
@@ -66,7 +66,7 @@ impl Update {
         update
     }
 
-    /// Appends an operand and yields its number.
+    /// Appends an operand and returns its index.
     pub fn operand(&mut self, operand: SetOperand) -> u16 {
         self.operands.push(operand);
         u16::try_from(self.operands.len() - 1).expect("an expression of 4 KB has fewer operands")
@@ -93,7 +93,7 @@ impl ArchivedUpdate {
     /// Whether it can be run.
     pub(crate) fn is_valid(&self) -> bool {
         let mut taken = vec![false; self.operands.len()];
-        // Takes an operand that stands before `end` and has not been taken yet.
+        // Claims an unused operand before `end`.
         let mut take = |number: u16, end: usize| {
             let number = usize::from(number);
             number < end && !std::mem::replace(&mut taken[number], true)

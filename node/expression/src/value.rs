@@ -1,4 +1,4 @@
-//! The questions that conditions ask about values, answered on archives in place.
+//! Predicates on values, evaluated in place on their rkyv form.
 
 use evenkeel_model::number::ArchivedNumber;
 use evenkeel_model::{ArchivedAttribute, ArchivedAttributeValue, AttributeValue, Number};
@@ -30,7 +30,7 @@ pub fn equal(a: &Value, b: &Value) -> bool {
     }
 }
 
-/// How two strings, numbers or binaries compare; nothing for values of other or of different types.
+/// Compares two strings, numbers or binaries; `None` for other or mismatched types.
 pub fn order(a: &Value, b: &Value) -> Option<Ordering> {
     match (a, b) {
         (Value::S(a), Value::S(b)) => Some(a.as_str().cmp(b.as_str())),
@@ -64,8 +64,7 @@ pub fn contains(value: &Value, element: &Value) -> bool {
     }
 }
 
-/// What the function `size` yields: UTF-16 units of a string, bytes of a binary, members of the others;
-/// nothing for types that have no size.
+/// The `size` function: UTF-16 units of a string, bytes of a binary, members of a collection; `None` for other types.
 pub fn size(value: &Value) -> Option<Number> {
     let size = match value {
         Value::S(text) => utf16_units(text),
@@ -80,7 +79,7 @@ pub fn size(value: &Value) -> Option<Number> {
     Some(Number::from(size as u64))
 }
 
-/// What the function `size` yields for a constant: the same as for a stored value.
+/// The `size` function for a constant; the same as for a stored value.
 pub fn size_of_constant(value: &AttributeValue) -> Option<Number> {
     let size = match value {
         AttributeValue::S(text) => utf16_units(text),
@@ -115,7 +114,7 @@ pub fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// The number of an archive. Items and programs are checked when they arrive, so it is normal.
+/// Decodes a number. Items and programs are validated on arrival, so it is normalised.
 pub fn number(archived: &ArchivedNumber) -> Number {
     Number::from_archived(archived).unwrap_or(Number::ZERO)
 }

@@ -112,7 +112,7 @@ impl Source {
     }
 }
 
-/// The model after the changes; nothing if one of them cannot be made.
+/// The model after the changes; `None` if one of them fails.
 fn changed(before: &Model, changes: &BTreeMap<&'static str, Change>) -> Option<Model> {
     let mut after = before.clone();
     for (name, change) in changes {

@@ -1,14 +1,10 @@
-//! The interface to the device: a handful of functions over owned, aligned buffers.
+//! The disk interface: a few functions over owned, aligned buffers.
 //!
-//! Production implements it with io_uring. Tests and the simulator implement it with memory that tears, loses and
-//! corrupts writes. A buffer belongs to its operation while that runs and comes back with the result, so no operation
-//! ever borrows memory that its caller could free.
+//! Production uses io_uring. Tests and the simulator use an in-memory disk that tears, loses and corrupts writes. An
+//! operation owns its buffer and returns it with the result, so it never borrows memory that the caller could free.
 //!
-//! When a disk is opened, the implementation must make sure that no write of an earlier process is still under way. (A
-//! lock that the kernel releases with the last operation does this.) Recovery reads the disk only once and decides from
-//! that.
-//!
-//! This module knows nothing of what is written.
+//! On open, the implementation must ensure that no write from an earlier process is still in flight, because recovery
+//! reads the disk only once. A lock that the kernel releases with the last operation does this.
 
 use std::{
     fmt,
@@ -21,7 +17,7 @@ use std::{
 /// The unit of every offset and length: direct IO works on whole blocks.
 pub const BLOCK_BYTES: usize = 4096;
 
-/// Size of the writes beside the log, which shares the device. Implementations keep buffers of this size ready.
+/// Size of background writes, which share the device with the WAL. Implementations pool buffers of this size.
 pub const BURST_BYTES: usize = 256 * 1024;
 
 const _: () = assert!(BURST_BYTES.is_multiple_of(BLOCK_BYTES));
@@ -29,11 +25,9 @@ const _: () = assert!(BURST_BYTES.is_multiple_of(BLOCK_BYTES));
 /// A file of one shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum FileId {
-    /// A file of the log, by its number on disk. Files are recycled, so the number does not show where in the log their
-    /// content belongs.
+    /// A WAL segment, by file number. Files are recycled, so the number does not imply a position in the WAL.
     Segment(u32),
-    /// The pages of all partitions, behind the four copies of the superblock. It grows and never
-    /// shrinks.
+    /// The page file: four superblock copies, then the pages of all partitions. It never shrinks.
     Pages,
 }
 
@@ -54,8 +48,8 @@ pub trait Disk: Clone + 'static {
     /// Zeroed memory of exactly `bytes`, a multiple of [`BLOCK_BYTES`].
     fn buffer(&self, bytes: usize) -> Self::Buffer;
 
-    /// Like [`buffer`](Disk::buffer), but for memory that is kept for long or needed in great numbers. It is never
-    /// taken from the buffers that an implementation keeps ready for the log, and may still have old content.
+    /// Like [`buffer`](Disk::buffer), but for long-lived or numerous buffers. Never uses the WAL's buffer pool, and may
+    /// contain stale data.
     fn page_buffer(&self, bytes: usize) -> Self::Buffer;
 
     /// Every complete file, with its length, in no particular order.
@@ -65,7 +59,7 @@ pub trait Disk: Clone + 'static {
     /// future resolves; until then the file is not among [`files`](Disk::files).
     fn create(&self, file: FileId, bytes: u64) -> impl Future<Output = Result<(), DiskError>>;
 
-    /// Somebody waits for this file, which is being [created](Disk::create): the rest of it is written without pauses.
+    /// Disables pacing for a file being [created](Disk::create), because a caller is waiting for it.
     fn hurry(&self, _file: FileId) {}
 
     /// Fills `file` with zeros from byte `from` to byte `to`, by real writes in paced slices, and makes it longer if it
@@ -81,8 +75,7 @@ pub trait Disk: Clone + 'static {
         buffer: Self::Buffer,
     ) -> impl Future<Output = Result<Self::Buffer, DiskError>>;
 
-    /// Fills several buffers with what is in one place, the first one from `offset`. An implementation may need only
-    /// one operation for that.
+    /// Fills several buffers from a contiguous range starting at `offset`, possibly in one operation.
     fn read_adjacent(
         &self,
         file: FileId,
@@ -119,16 +112,13 @@ pub trait Disk: Clone + 'static {
         buffer: Self::Buffer,
     ) -> impl Future<Output = Result<Self::Buffer, DiskError>>;
 
-    /// Until the result is dropped, operations that begin may be held back, to be passed to the device together. Nobody
-    /// may wait for one of them before.
+    /// Allows operations to be batched until the guard is dropped. Do not await them before that.
     fn together(&self) -> impl Sized {}
 
-    /// Passes on reads that wait, to be passed to the device with others. For work that goes on for long before anyone
-    /// else runs.
+    /// Submits reads queued for batching. Call during long work that does not yield.
     fn pass_on(&self) {}
 
-    /// Lets all other ready tasks run, and those that wait for an operation of this disk which is done. For work that
-    /// would otherwise go on and on.
+    /// Yields to other ready tasks, including those whose disk operations have completed. For long-running work.
     fn give_way(&self) -> impl Future<Output = ()> {
         let mut has_given = false;
         poll_fn(move |context| {
@@ -156,12 +146,12 @@ pub struct DiskError {
     pub file: Option<FileId>,
     /// Where in the file, in bytes.
     pub offset: u64,
-    /// What the system said.
+    /// The OS error.
     pub source: SystemError,
 }
 
 impl DiskError {
-    /// The failure of `operation`, from what the system reported.
+    /// Wraps the OS error from `operation`.
     pub fn new(operation: &'static str, file: Option<FileId>, offset: u64, source: &io::Error) -> Self {
         DiskError {
             operation,
@@ -172,13 +162,13 @@ impl DiskError {
     }
 }
 
-/// A system error in a form that can be copied for every waiting task.
+/// An OS error that can be cloned for each waiter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct SystemError {
     /// The class of the error.
     pub kind: io::ErrorKind,
-    /// The system's own words.
+    /// The OS error message.
     pub text: String,
 }
 

@@ -1,12 +1,10 @@
-//! Everything that a shard needs from the machine: a disk ([`Disk`]), tasks, clocks and random numbers
-//! ([`Runtime`]), and a place elsewhere for what must outlast the machine ([`Objects`]). One task can do several
-//! things at once ([`together`]).
+//! A shard's host interfaces: a disk ([`Disk`]), tasks, clocks and random numbers ([`Runtime`]), and an object store
+//! ([`Objects`]). [`together`] runs several futures concurrently in one task.
 //!
-//! `node/driver` and `node/objects` implement them on Linux. There are also versions in memory (feature `memory`), which
-//! tear, lose and corrupt writes and run on virtual time. With these, everything above this crate can be
-//! tested from seeds.
+//! `node/driver` and `node/objects` implement them on Linux. The in-memory versions (feature `memory`) tear, lose and
+//! corrupt writes and run on virtual time, so everything above this crate can be tested deterministically from a seed.
 //!
-//! This crate knows nothing of what is stored.
+//! This crate does not interpret stored data.
 
 pub mod disk;
 #[cfg(feature = "memory")]

@@ -1,56 +1,56 @@
-//! An object store, as those above need it: whole objects by name, and names in their order.
+//! The object store interface: whole-object access by name, and ordered listing.
 
 use bytes::Bytes;
 
-/// Most names that one call lists.
+/// Maximum names per list call.
 pub const NAMES_MAX: usize = 1000;
 
-/// Why an object store did not do what was asked.
+/// Why an object store request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ObjectError {
     /// There is no object of this name.
     #[error("there is no object {0}")]
     Absent(String),
-    /// Whether it was done is not known; it may be repeated.
+    /// The outcome is unknown; the request may be retried.
     #[error("the object store is unavailable: {0}")]
     Away(String),
-    /// The store will not do it, however often it is asked.
+    /// Permanently rejected; do not retry.
     #[error("the object store rejected the request: {0}")]
     Refused(String),
 }
 
-/// An object, without its content.
+/// Object metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stored {
     /// Its name.
     pub name: String,
-    /// How long its content is.
+    /// Size in bytes.
     pub bytes: u64,
     /// When it was stored, by the store's clock, in milliseconds since the Unix epoch.
     pub modified_ms: u64,
 }
 
-/// Some objects, in the order of their names.
+/// One page of a listing, ordered by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listed {
     /// At most [`NAMES_MAX`] of them.
     pub objects: Vec<Stored>,
-    /// Whether there are more behind the last one.
+    /// Whether more objects follow.
     pub more: bool,
 }
 
-/// An object store. A clone is another handle of it. Names are relative to the prefix of its URL; they have parts of
-/// letters, digits, `-`, `_` and `.`, with `/` between them.
+/// An object store; clones share it. Names are relative to the URL's prefix and consist of `/`-separated segments of
+/// letters, digits, `-`, `_` and `.`.
 pub trait Objects: Clone + 'static {
-    /// Stores an object, in place of one that has the name: all of it or nothing.
+    /// Atomically creates or replaces an object.
     fn put(&self, name: &str, content: Bytes) -> impl Future<Output = Result<(), ObjectError>>;
 
     /// The content of an object.
     fn get(&self, name: &str) -> impl Future<Output = Result<Bytes, ObjectError>>;
 
-    /// The objects in a folder (which ends with `/`, or is empty) and below whose names come behind `after`, in order.
-    /// `after` is a whole name, whether there is such an object or not; if it is empty, the first objects come. A call
-    /// that begins after a `put` or `delete` was answered sees its effect.
+    /// Recursively lists the objects under `folder` (empty or ending in `/`) whose names sort after `after`, in order.
+    /// `after` is a full name that need not exist, or empty to start at the beginning. A listing reflects every `put`
+    /// and `delete` acknowledged before it started.
     fn list(&self, folder: &str, after: &str) -> impl Future<Output = Result<Listed, ObjectError>>;
 
     /// Deletes an object, if there is one.

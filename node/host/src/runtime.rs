@@ -15,7 +15,7 @@ pub trait Runtime: Clone + 'static {
     /// Runs `task` on this core until it ends or the executor does.
     fn spawn(&self, task: impl Future<Output = ()> + 'static);
 
-    /// Nanoseconds of a clock that never goes back, from an arbitrary origin.
+    /// Monotonic time in nanoseconds, from an arbitrary origin.
     fn now_ns(&self) -> u64;
 
     /// Reads two clocks at the same moment. The first is [`now_ns`](Self::now_ns). The second counts ticks
@@ -32,13 +32,13 @@ pub trait Runtime: Clone + 'static {
     /// Resolves when `duration` has passed.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
 
-    /// The pause of work that is done again and again: at most `period`. An executor may end the pauses of all such work
-    /// together, because waking a core costs more than most of it.
+    /// Sleeps at most `period` between rounds of periodic work. The executor may coalesce these wake-ups, since waking
+    /// a core costs more than most such work.
     fn until_round(&self, period: Duration) -> impl Future<Output = ()> {
         self.sleep(period)
     }
 
-    /// The result of a future, or `None` if that takes longer than `patience`.
+    /// Returns the future's result, or `None` on timeout.
     fn within<F: Future>(&self, patience: Duration, future: F) -> impl Future<Output = Option<F::Output>> {
         async move {
             let (mut future, mut sleep) = (pin!(future), pin!(self.sleep(patience)));
@@ -53,8 +53,8 @@ pub trait Runtime: Clone + 'static {
     /// 64 unpredictable bits.
     fn random(&self) -> u64;
 
-    /// Whether to make `mistake` here. Production keeps this answer, so the compiler removes the code for
-    /// mistakes. Tests make one mistake at a time, to check that they notice it.
+    /// Whether this mutant is enabled. Production keeps the default, so mutant code is compiled out. Tests enable one
+    /// mutant at a time to verify that they catch it.
     #[inline]
     fn errs(&self, mistake: Mistake) -> bool {
         let _ = mistake;
@@ -62,6 +62,6 @@ pub trait Runtime: Clone + 'static {
     }
 }
 
-/// A mistake that has been made in systems like this one, declared by the crate that could make it.
+/// A mutant: a deliberate bug known from similar systems, declared by the crate that it affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Mistake(pub &'static str);

@@ -1,15 +1,15 @@
-//! Runs several futures at once, in one task of a core.
+//! Runs futures concurrently within one task.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::task::Poll;
 
-/// Runs futures side by side, begun in order, and yields their results in order.
+/// Runs futures concurrently, starting them and returning their results in order.
 pub async fn all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     at_most(usize::MAX, futures).await
 }
 
-/// The same with so many of them at a time: when one ends, the next one begins.
+/// Like `all`, with at most `limit` futures in flight.
 pub async fn at_most<F: Future>(limit: usize, futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     assert!(limit > 0, "otherwise none would ever begin");
     let mut waiting = futures.into_iter().enumerate();
@@ -43,7 +43,7 @@ pub async fn at_most<F: Future>(limit: usize, futures: impl IntoIterator<Item = 
     ended.into_iter().map(|(_, output)| output).collect()
 }
 
-/// The result of a future, or nothing if another one ends first.
+/// Returns the future's result, or `None` if `end` completes first.
 pub async fn unless<F: Future>(end: impl Future<Output = ()>, future: F) -> Option<F::Output> {
     let (mut end, mut future) = (pin!(end), pin!(future));
     poll_fn(|context| match end.as_mut().poll(context) {
@@ -69,7 +69,7 @@ mod tests {
         }
     }
 
-    /// Ends when it has been polled this often.
+    /// Completes after `polls` polls.
     async fn after(mut polls: u32) {
         poll_fn(|_| {
             polls -= 1;

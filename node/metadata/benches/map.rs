@@ -1,8 +1,7 @@
-//! Measures a map of partitions: the memory that each takes, and how long it takes to find one, to hear of a new
-//! leader, and to make another map equal.
+//! Measures the partition map: memory per partition, and the time for a lookup, a route update and a sync with another
+//! map.
 //!
-//! Run with `cargo bench -p evenkeel-metadata`. Other numbers of partitions may follow `--`: ten millions take a
-//! gigabyte.
+//! Run with `cargo bench -p evenkeel-metadata`. Other partition counts may follow `--`; ten million take a gigabyte.
 
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::catalogue::{TableRow, table_key};
@@ -19,11 +18,11 @@ use std::time::Instant;
 const PARTITIONS_A_TABLE: u64 = 64;
 const NODES: u64 = 300;
 const SHARDS: u64 = 8;
-/// Partitions that are put on the map at once.
+/// Partitions inserted per batch.
 const PUT_AT_ONCE: usize = 1024;
-/// Look-ups in a message.
+/// Lookups per message.
 const BATCH: u64 = 16;
-/// How often something is measured.
+/// Iterations per measurement.
 const TIMES: u64 = 1 << 20;
 
 /// A number that is spread evenly over all of its bits.
@@ -40,7 +39,7 @@ fn table_name(table: u64) -> String {
     format!("table-{table:07}")
 }
 
-/// A partition whose leader has spoken so often.
+/// A partition at this route version.
 fn partition(number: u64, version: u32) -> Whereabouts {
     let place = |zone: u64| {
         let core = spread(3 * number + zone);
@@ -80,7 +79,7 @@ fn put_partitions(map: &mut Map, count: u64) {
     }
 }
 
-/// Makes a part of a map equal to another one; returns how many questions that took, and how many milliseconds.
+/// Syncs a part of a map with another. Returns the number of requests and the milliseconds taken.
 fn follow(follower: &mut Map, leader: &Map, part: MapPart) -> (u64, f64) {
     let (start, mut questions, mut comparison) = (Instant::now(), 0, Comparison::new(part));
     while let Some(question) = comparison.question(follower, false) {
@@ -90,14 +89,14 @@ fn follow(follower: &mut Map, leader: &Map, part: MapPart) -> (u64, f64) {
     (questions, start.elapsed().as_secs_f64() * 1e3)
 }
 
-/// How many nanoseconds something takes on average.
+/// The mean time per call, in nanoseconds.
 fn nanoseconds(times: u64, mut run: impl FnMut(u64)) -> f64 {
     let start = Instant::now();
     (0..times).for_each(&mut run);
     start.elapsed().as_secs_f64() * 1e9 / times as f64
 }
 
-/// Messages with look-ups for keys of any partition.
+/// Lookup messages for keys across all partitions.
 fn look_ups(count: u64) -> Vec<Frame> {
     let message = |number: u64| {
         let asked = (0..BATCH).map(|at| {

@@ -1,7 +1,7 @@
-//! Finding what differs between two maps, and taking it over.
+//! Anti-entropy between two maps.
 //!
-//! Whoever asks sends the hash of a range. Whoever answers leaves equal ranges out, tells a small one whole, and parts
-//! a large one. So two maps that differ in one entry need as many questions as its range can be parted.
+//! The requester sends the hash of a range. The responder skips equal ranges, returns small ones in full and subdivides
+//! large ones. Finding a single difference takes one request per level of subdivision.
 
 use crate::map::{Map, is_same, route_key, whereabouts};
 use crate::route::{self, PARTITION_HASH, WORD_HASH};
@@ -14,15 +14,15 @@ use evenkeel_wire::message::{
 };
 use std::collections::HashSet;
 
-/// Most ranges in a question.
+/// Maximum ranges per request.
 const ASKED_MAX: usize = 32;
-/// So many ranges a range is parted into.
+/// Subranges per subdivision.
 const PARTS: usize = 12;
-/// A range of so many entries is told whole, if there is room for them.
+/// A range with up to this many entries is returned in full, if it fits.
 const TOLD_WHOLE_MAX: usize = 64;
-/// Most entries in an answer.
+/// Maximum entries per response.
 const TOLD_MAX: usize = 1024;
-/// An answer tells no more entries once they have so many bytes.
+/// A response adds no entries beyond this size.
 const TOLD_BYTES_MAX: usize = 1024 * 1024;
 
 const _: () = assert!(
@@ -31,8 +31,8 @@ const _: () = assert!(
     "an answer fits into a frame, however long its keys are and its last row is"
 );
 
-/// Makes a part of a map equal to that of somebody else: [`question`](Comparison::question) and
-/// [`take`](Comparison::take) in turn, until there is no question left. One that got no answer is asked again.
+/// Syncs a part of a map with a remote one. Alternate [`question`](Comparison::question) and [`take`](Comparison::take)
+/// until no request is left. An unanswered request is repeated.
 #[derive(Clone, Debug)]
 pub struct Comparison {
     part: MapPart,
@@ -51,7 +51,7 @@ impl Comparison {
         Comparison { part, pending: vec![(lower, upper)] }
     }
 
-    /// The next question, if one is left. With `waits` the answer may come only when something differs.
+    /// The next request, if any. With `waits` it is a long poll that may block until something differs.
     pub fn question(&self, map: &Map, waits: bool) -> Option<CompareMaps> {
         let hashed =
             |(lower, upper): &(Vec<u8>, Option<Vec<u8>>)| map.hashed(self.part, lower.clone(), upper.clone());
@@ -59,7 +59,7 @@ impl Comparison {
         (!ranges.is_empty()).then_some(CompareMaps { part: self.part, waits, ranges })
     }
 
-    /// Takes over what an answer tells, and notes what it leaves to be asked. Returns how many entries were changed.
+    /// Applies a response and queues the ranges it leaves open. Returns the number of entries changed.
     pub fn take(&mut self, map: &mut Map, answer: &MapsCompared) -> usize {
         self.pending.truncate(self.unasked());
         let changed = answer.told.iter().map(|told| map.take_over(self.part, told)).sum();
@@ -71,26 +71,26 @@ impl Comparison {
         changed
     }
 
-    /// How many ranges are not in the present question.
+    /// The number of ranges not in the current request.
     fn unasked(&self) -> usize {
         self.pending.len().saturating_sub(ASKED_MAX)
     }
 }
 
-/// Some entries, added up.
+/// The digest of a range of entries.
 struct Hashed {
     entries: usize,
     hash: u64,
 }
 
-/// What an answer may still tell.
+/// The remaining size budget of a response.
 struct Room {
     entries: usize,
     bytes: usize,
 }
 
 impl Room {
-    /// Whether there is room for one more entry. A fresh answer has some for any.
+    /// Whether one more entry fits. The first always does.
     fn take(&mut self, bytes: usize) -> bool {
         let is_left = self.entries > 0 && self.bytes > 0;
         self.entries = self.entries.saturating_sub(1);
@@ -100,8 +100,7 @@ impl Room {
 }
 
 impl Map {
-    /// What differs between this map and that of somebody who asks. `slot` is the one of the catalogue as of which this
-    /// map holds.
+    /// The differences between this map and the requester's. `slot` is the catalogue slot that this map reflects.
     pub fn compare(&self, asked: &CompareMaps, slot: Slot) -> MapsCompared {
         let mut answer = MapsCompared { slot, ..MapsCompared::default() };
         let mut room = Room { entries: TOLD_MAX, bytes: TOLD_BYTES_MAX };
@@ -110,7 +109,7 @@ impl Map {
             if sum.hash == range.hash {
                 continue;
             }
-            // Whoever has nothing there needs all of it.
+            // A requester with an empty range needs all of it.
             if sum.entries > TOLD_WHOLE_MAX && range.hash != 0 {
                 answer.differing.extend(self.parts(asked.part, range, sum.entries));
                 continue;
@@ -124,7 +123,7 @@ impl Map {
         answer
     }
 
-    /// The same range in parts of about as many entries.
+    /// Subdivides a range into parts with about equal entry counts.
     fn parts(&self, part: MapPart, range: &HashedRange, count: usize) -> Vec<HashedRange> {
         let (tree, _) = self.tree(part);
         let (first, size) = (tree.rank(&range.lower), count.div_ceil(PARTS));
@@ -139,7 +138,7 @@ impl Map {
         parts
     }
 
-    /// What is in a range, from its beginning on, as far as there is room for it.
+    /// The first entries of a range, up to the budget.
     fn tell(&self, part: MapPart, range: &HashedRange, room: &mut Room) -> ToldRange {
         let HashedRange { lower, upper, .. } = range.clone();
         let mut told = ToldRange { lower, upper, ..ToldRange::default() };
@@ -164,7 +163,7 @@ impl Map {
         told
     }
 
-    /// A range with the hash of what is there.
+    /// A range with the hash of its entries.
     fn hashed(&self, part: MapPart, lower: Vec<u8>, upper: Option<Vec<u8>>) -> HashedRange {
         let hash = self.sum(part, &lower, upper.as_deref()).hash;
         HashedRange { lower, upper, hash }
@@ -177,7 +176,7 @@ impl Map {
         Hashed { entries: sum.entries, hash: sum.hashes[which] }
     }
 
-    /// Where the hashes of a part are, and which of them are meant.
+    /// The tree that holds a part's hashes, and which hash to use.
     fn tree(&self, part: MapPart) -> (&Tree, usize) {
         match part {
             MapPart::Rows => (&self.row_hashes, 0),
@@ -186,7 +185,8 @@ impl Map {
         }
     }
 
-    /// Makes a range what it is elsewhere; of members only what is newer. Returns how many entries were changed.
+    /// Overwrites a range with the remote entries, taking membership only if newer. Returns the number of entries
+    /// changed.
     fn take_over(&mut self, part: MapPart, told: &ToldRange) -> usize {
         match part {
             MapPart::Rows => {
@@ -195,7 +195,8 @@ impl Map {
                 let is_news = |KeptRow { key, row }: &&KeptRow| {
                     let is_news = self.rows.get(key).is_none_or(|known| **known != **row);
                     if is_news {
-                        // If only later programs can read it, it is of use to others, and need not be told again.
+                        // Keep a row that only newer releases can read: other maps can use it, and it need not be
+                        // resent.
                         let _ = self.keep(key, row);
                     }
                     is_news
@@ -220,7 +221,7 @@ impl Map {
         }
     }
 
-    /// The entries here that a range does not have elsewhere.
+    /// The local entries that are absent from the remote range.
     fn missing(&self, part: MapPart, told: &ToldRange, there: HashSet<Vec<u8>>) -> Vec<Vec<u8>> {
         let (tree, _) = self.tree(part);
         let own = tree.from(tree.rank(&told.lower)).map(|entry| entry.key_behind(0));

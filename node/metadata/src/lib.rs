@@ -1,12 +1,12 @@
-//! Where all tables and partitions of a cluster are, in memory.
+//! The in-memory routing map of a cluster's tables and partitions.
 //!
-//! A [`Map`] takes in rows of the catalogue and words of leaders, and answers look-ups. A [`Comparison`] makes it equal
-//! to the map of somebody else, without sending what both have already.
+//! A [`Map`] applies catalogue rows and leaders' route updates, and serves lookups. A [`Comparison`] syncs it with
+//! another map, sending only the differences.
 //!
-//! | who | about what | counts |
+//! | source | data | authoritative |
 //! |---|---|---|
-//! | the catalogue | which tables and partitions there are | always |
-//! | the leader of a partition | where its members are, and who leads | if its [`Word`](evenkeel_wire::message::Word) is the greatest one |
+//! | the catalogue | which tables and partitions exist | always |
+//! | a partition's leader | its members and leader | if its [`Word`](evenkeel_wire::message::Word) is the highest |
 //!
 //! Nothing here does IO or reads a clock, so metadata servers, nodes and the simulator run the same map.
 

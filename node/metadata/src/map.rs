@@ -26,7 +26,7 @@ const TAGS: &str = "tags";
 /// Bytes of a table's id at the beginning of a route's key.
 const TABLE_BYTES: usize = 8;
 
-/// Which tables, partitions, nodes and users there are, and where the partitions are.
+/// The tables, partitions, nodes and users of a cluster, and the partitions' locations.
 #[derive(Debug)]
 pub struct Map {
     /// Rows of tables, nodes and users, by their keys in the catalogue.
@@ -37,10 +37,10 @@ pub struct Map {
     pub(crate) routes: Tree,
     /// Tables by name.
     tables: HashMap<String, KnownTable>,
-    /// When each table was made, in milliseconds since the Unix epoch.
+    /// Each table's creation time, in milliseconds since the Unix epoch.
     made_ms: HashMap<TableId, u64>,
     nodes: BTreeMap<NodeId, NodeRow>,
-    /// Where the same nodes are, as answers to look-ups say it.
+    /// The same nodes' addresses, as returned by lookups.
     addresses: HashMap<NodeId, NodeAddress>,
     /// Partitions without a table, by their keys in the catalogue. A table's row is written after those of its
     /// partitions.
@@ -48,13 +48,13 @@ pub struct Map {
     kinds: [(Kind, Vec<u8>); 4],
 }
 
-/// Why a row of the catalogue cannot be taken in.
+/// Why a catalogue row is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
     /// It is not a stored item.
     #[error(transparent)]
     Item(#[from] ItemError),
-    /// It is not the row that its key says.
+    /// The row does not match its key.
     #[error(transparent)]
     Row(#[from] RowError),
 }
@@ -63,11 +63,11 @@ pub enum Unreadable {
 struct KnownTable {
     id: TableId,
     row: Arc<[u8]>,
-    /// Apart from the rest, because few look-ups need it.
+    /// Boxed, because few lookups need it.
     schema: Box<KeySchema>,
 }
 
-/// What a row of the catalogue is about.
+/// The kind of a catalogue row.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Table,
@@ -81,7 +81,7 @@ pub(crate) fn route_key(table: TableId, key: &[u8]) -> Vec<u8> {
     [table.0.to_be_bytes().as_slice(), key].concat()
 }
 
-/// Whether two words are about the same life of the same partition.
+/// Whether two route versions refer to the same partition and generation.
 pub(crate) fn is_same(one: Word, other: Word) -> bool {
     (one.partition, one.generation) == (other.partition, other.generation)
 }
@@ -93,7 +93,7 @@ impl Default for Map {
 }
 
 impl Map {
-    /// A map of nothing.
+    /// Creates an empty map.
     pub fn new() -> Map {
         let kinds = [
             (Kind::Table, tables_prefix()),
@@ -114,12 +114,11 @@ impl Map {
         }
     }
 
-    /// Takes in a row of the catalogue: its encoded key, and the stored item. Whoever reads a whole catalogue begins
-    /// with the tables, which is faster.
+    /// Applies a catalogue row, given as encoded key and stored item. A full load is faster if tables come first.
     ///
     /// # Errors
-    /// What is wrong with the row. The map answers as before. If the row is a stored item, other maps get it all the
-    /// same, because later programs may be able to read it.
+    /// The row is invalid; lookups are unaffected. If it is a valid stored item, it is still passed to other maps,
+    /// because newer releases may be able to read it.
     pub fn put(&mut self, key: &[u8], item: &[u8]) -> Result<(), Unreadable> {
         let Some(kind) = self.kind_of(key) else { return Ok(()) };
         let attributes = ItemView::parse(item)?.to_attributes();
@@ -134,11 +133,11 @@ impl Map {
         }
         let mut attributes = attributes.into_vec();
         attributes.retain(|attribute| !matches!(kind, Kind::Table) || attribute.name != TAGS);
-        // Without the time of its writing, so that equal rows are equal bytes everywhere.
+        // Omit the write timestamp, so that equal rows have equal bytes everywhere.
         self.keep(key, &encode_item(&Attributes::new(attributes)))
     }
 
-    /// Keeps the row of a table, node or user as it stands in other maps.
+    /// Stores a table, node or user row in the form exchanged between maps.
     pub(crate) fn keep(&mut self, key: &[u8], row: &[u8]) -> Result<(), Unreadable> {
         let kind = match self.kind_of(key) {
             Some(Kind::Partition) | None => return Ok(()),
@@ -176,8 +175,8 @@ impl Map {
         own.values().for_each(|partition| self.place(&whereabouts_of(partition)));
     }
 
-    /// Takes note that the catalogue has no row with this key any more. The partitions of a table go with it. A
-    /// partition that was split has made way for its left half already.
+    /// Applies the deletion of a catalogue row. A table's partitions are removed with it. A split partition has already
+    /// been replaced by its left child.
     pub fn remove(&mut self, key: &[u8]) {
         self.waiting.remove(key);
         if self.rows.remove(key).is_none() {
@@ -210,7 +209,7 @@ impl Map {
         own.iter().for_each(|key| self.routes.remove(key));
     }
 
-    /// Puts a partition where the catalogue says it is, unless its leader has said something newer.
+    /// Sets a partition's location from the catalogue, unless its leader has reported a newer one.
     pub(crate) fn place(&mut self, told: &Whereabouts) {
         let key = route_key(told.table, &told.lower);
         let is_newer = |known: Word| is_same(known, told.word) && known > told.word;
@@ -219,8 +218,8 @@ impl Map {
         }
     }
 
-    /// Takes in what the leader of a partition says, also if somebody else repeats it; whether that was news. Nobody
-    /// but the catalogue can say that there is another partition.
+    /// Applies a leader's route update, direct or relayed. Returns whether it changed the map. Only the catalogue can
+    /// add partitions.
     pub fn hear(&mut self, told: &Whereabouts) -> bool {
         let key = route_key(told.table, &told.lower);
         let is_older = |known: Word| is_same(known, told.word) && known < told.word;
@@ -233,7 +232,7 @@ impl Map {
 
     /// The partition that owns an encoded key: the last one that begins at the key, or below it.
     pub fn owner(&self, table: TableId, key: &[u8]) -> Option<Whereabouts> {
-        // Nothing stands between a key and the same one with a 0 behind it.
+        // Appending a 0 gives a key's immediate successor.
         self.last_before(table, &[table.0.to_be_bytes().as_slice(), key, &[0]].concat())
     }
 
@@ -260,7 +259,7 @@ impl Map {
         self.ceiling(table, &[key, &[0]].concat())
     }
 
-    /// The partitions of a table that own keys which begin like this, in order.
+    /// The partitions of a table that own keys with this prefix, in order.
     pub fn with_prefix(&self, table: TableId, prefix: &[u8]) -> impl Iterator<Item = Whereabouts> {
         let all = self.between(table, prefix, None);
         all.take_while(move |told| told.lower.as_slice() <= prefix || told.lower.starts_with(prefix))
@@ -287,8 +286,8 @@ impl Map {
         whereabouts_in(table, self.routes.last_before(end)?)
     }
 
-    /// Answers the look-ups of requests. Each step is taken for all questions before the next one, so that the memory
-    /// which one of them needs is fetched while others are worked on.
+    /// Serves a batch of lookups. Each step runs for all of them before the next, which overlaps memory fetches with
+    /// work.
     pub fn look_up(&self, asked: &ArchivedLookUps<'_>) -> LookedUp<'_> {
         let known = asked.asked.iter().map(|question| self.tables.get(&*question.table));
         let known: Vec<Option<&KnownTable>> = known.collect();
@@ -332,7 +331,7 @@ impl Map {
         of_prefix.map(|(key, row)| (key.as_slice(), &**row))
     }
 
-    /// When a table was made, in milliseconds since the Unix epoch.
+    /// A table's creation time, in milliseconds since the Unix epoch.
     pub fn made_ms(&self, table: TableId) -> Option<u64> {
         self.made_ms.get(&table).copied()
     }
@@ -357,7 +356,7 @@ impl Map {
     }
 }
 
-/// By what a row is told apart from others of its kind: the name of a table, or the digits of a node's id.
+/// The identifying part of a row key: a table name, or the digits of a node id.
 fn name_in(key: &[u8]) -> Option<String> {
     match decode_key(key)? {
         (_, Some(KeyValue::S(name))) => Some(name),
@@ -365,10 +364,10 @@ fn name_in(key: &[u8]) -> Option<String> {
     }
 }
 
-/// Writes the key before which the partition begins that a question is about, if it is about one.
+/// Writes the exclusive upper bound for the start of the partition that a lookup seeks, if it seeks one.
 fn write_end(to: &mut Vec<u8>, table: &KnownTable, question: &ArchivedLookUp<'_>) -> Option<()> {
     let TableId(id) = table.id;
-    // Nothing stands between a key and the same one with a 0 behind it.
+    // Appending a 0 gives a key's immediate successor.
     let (id, key, behind): (u64, &[u8], &[u8]) = match question.sought {
         ArchivedSought::Nothing => return None,
         ArchivedSought::Last => (id.saturating_add(1), &[], &[]),
@@ -387,7 +386,7 @@ fn whereabouts_in(table: TableId, (route, next): Found<'_>) -> Option<Whereabout
     (route.beginning() == table.0.to_be_bytes()).then(|| whereabouts(route, next))
 }
 
-/// A partition on the map, with the one behind it.
+/// Builds a partition's location from its entry and the next one.
 pub(crate) fn whereabouts(route: Entry<'_>, next: Option<Entry<'_>>) -> Whereabouts {
     let table: [u8; TABLE_BYTES] = route.beginning();
     let next = next.filter(|next| next.beginning() == table);
@@ -402,7 +401,7 @@ pub(crate) fn whereabouts(route: Entry<'_>, next: Option<Entry<'_>>) -> Whereabo
     }
 }
 
-/// Where a partition is by the word of the catalogue.
+/// A partition's location according to the catalogue.
 fn whereabouts_of(row: &PartitionRow) -> Whereabouts {
     let that_keep = |kind: MemberKind| -> Vec<Place> {
         row.replicas.iter().filter(|seat| seat.kind == kind).map(|seat| seat.place).collect()
@@ -422,7 +421,7 @@ fn address_of(node: &NodeRow) -> NodeAddress {
     NodeAddress { id, zone: node.zone.clone(), host: node.host.clone(), port_base, shards }
 }
 
-/// The encoded key of an item from outside, or the least one with its partition key.
+/// The encoded key of an untrusted item, or the smallest key with its partition key.
 fn key_in(schema: &KeySchema, item: &[u8]) -> Option<Vec<u8>> {
     let item = ItemView::check(item).ok()?;
     let named = [Some(&schema.partition), schema.sort.as_ref()].into_iter().flatten();

@@ -1,12 +1,12 @@
-//! Some entries in one piece of memory: keys in order, each with a value of a few bytes.
+//! A contiguous page of sorted keys with small values.
 //!
-//! What all keys begin with stands there once. The next bytes of each key stand side by side, so a key is sought in a
-//! few neighbouring cache lines, which arrive together. Of the entries only the one that was sought is read.
+//! The common key prefix is stored once. The next bytes of each key are adjacent, so a search touches a few
+//! neighbouring cache lines that are fetched together. Only the matching entry is read.
 //!
 //! ```text
-//! page    what all keys begin with, a slot for each entry, then the entries
-//! slot    where the entry begins (4 bytes), the first 4 bytes of the rest of its key as a number
-//! entry   bytes of the rest of its key, the rest of its key, its value
+//! page    common prefix, one slot per entry, then the entries
+//! slot    entry offset (4 bytes), the first 4 bytes of the key suffix as an integer
+//! entry   suffix length, key suffix, value
 //! ```
 
 use crate::variable;
@@ -14,29 +14,29 @@ use std::cmp::Ordering;
 use std::hint::black_box;
 use std::ops::{Add, Range, Sub};
 
-/// What an entry takes in most pages.
+/// The typical size of an entry.
 const ENTRY_BYTES: usize = 40;
-/// What the processor fetches at once.
+/// The CPU's cache line size.
 const CACHE_LINE_BYTES: usize = 64;
 
-/// Where an entry begins, and the [`head`] of its key.
+/// An entry's offset and the [`head`] of its key.
 type Slot = [[u8; 4]; 2];
 
 /// Two hashes of an entry, from its key and value.
 pub(crate) type Hash = fn(&[u8], &[u8]) -> [u64; 2];
 
-/// Some entries, added up.
+/// The count and hash sums of a set of entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sum {
     pub entries: usize,
     pub hashes: [u64; 2],
 }
 
-/// A few entries.
+/// A page of entries.
 #[derive(Debug, Default)]
 pub(crate) struct Page {
     bytes: Box<[u8]>,
-    /// How many bytes all keys begin with.
+    /// The length of the common key prefix.
     shared: u32,
     /// How many entries there are.
     count: u32,
@@ -45,7 +45,7 @@ pub(crate) struct Page {
 /// A key and its value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry<'a> {
-    /// The beginning of the key, and its end.
+    /// The key's prefix and suffix.
     key: [&'a [u8]; 2],
     pub value: &'a [u8],
 }
@@ -80,7 +80,7 @@ impl<'a> Entry<'a> {
         Sum { entries: 1, hashes: hash(&self.key_behind(0), self.value) }
     }
 
-    /// Its key without so many bytes at the beginning.
+    /// Its key without the first `bytes` bytes.
     pub fn key_behind(&self, bytes: usize) -> Vec<u8> {
         self.pieces_behind(bytes).concat()
     }
@@ -91,13 +91,13 @@ impl<'a> Entry<'a> {
         [&first[of_first..], &second[bytes - of_first..]]
     }
 
-    /// How many bytes its key and another one have in common at their beginnings.
+    /// The length of the prefix shared with another key.
     pub fn common(&self, key: &[u8]) -> usize {
         let [first, second] = self.key;
         first.iter().chain(second).zip(key).take_while(|(own, other)| own == other).count()
     }
 
-    /// The first bytes of its key; zeros where it has none.
+    /// The first bytes of its key, zero-padded.
     pub fn beginning<const N: usize>(&self) -> [u8; N] {
         let [first, second] = self.key;
         if let Some(beginning) = first.first_chunk() {
@@ -116,7 +116,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// The first bytes of the rest of a key, as a number. A greater key never has a smaller one.
+/// The first bytes of a key suffix as an order-preserving integer.
 fn head(rest: &[u8]) -> u32 {
     let head = rest.first_chunk().copied().unwrap_or_else(|| {
         let mut head = [0; 4];
@@ -126,7 +126,7 @@ fn head(rest: &[u8]) -> u32 {
     u32::from_be_bytes(head)
 }
 
-/// Has the processor fetch some memory, and does not wait for it.
+/// Prefetches memory.
 fn fetch(bytes: &[u8]) {
     let end = bytes.last().copied().unwrap_or_default();
     black_box(bytes.chunks(CACHE_LINE_BYTES).fold(end, |all, line| all ^ line[0]));
@@ -175,14 +175,14 @@ impl Page {
         &slots[..self.len()]
     }
 
-    /// Where an entry stands.
+    /// An entry's byte range.
     fn range(&self, at: usize) -> Option<Range<usize>> {
         let begin = |&[begin, _]: &Slot| u32::from_le_bytes(begin) as usize;
         let slots = self.slots();
         Some(begin(slots.get(at)?)..slots.get(at + 1).map_or(self.bytes.len(), begin))
     }
 
-    /// An entry by its place.
+    /// The entry at an index.
     pub fn entry(&self, at: usize) -> Option<Entry<'_>> {
         let mut entry = &self.bytes[self.range(at)?];
         let key_bytes = variable::read(&mut entry) as usize;
@@ -195,14 +195,14 @@ impl Page {
         (0..self.len()).filter_map(|at| self.entry(at))
     }
 
-    /// The place of a key, or else how many entries stand before it.
+    /// The index of a key, or else its insertion point.
     pub fn seek(&self, key: &[u8]) -> Result<usize, usize> {
         let Some(rest) = key.strip_prefix(self.shared()) else {
             return Err(if key < self.shared() { 0 } else { self.len() });
         };
         let (slots, head) = (self.slots(), head(rest));
         let head_of = |&[_, head]: &Slot| u32::from_le_bytes(head);
-        // All slots are read, so that no cache line waits for what another one says.
+        // Read all slots, so that no cache line load depends on another.
         let before = slots.iter().map(|slot| u32::from(head_of(slot) < head));
         let mut at = before.fold(0, u32::wrapping_add) as usize;
         while slots.get(at).is_some_and(|slot| head_of(slot) == head) {
@@ -215,24 +215,24 @@ impl Page {
         Err(at)
     }
 
-    /// Has the processor fetch the whole page.
+    /// Prefetches the entire page.
     pub fn fetch(&self) {
         fetch(&self.bytes);
     }
 
-    /// Has the processor fetch what [`seek`](Page::seek) reads.
+    /// Prefetches what [`seek`](Page::seek) reads.
     pub fn fetch_slots(&self) {
         fetch(&self.bytes[..self.shared as usize + self.len() * size_of::<Slot>()]);
     }
 
-    /// Has the processor fetch the entries before and behind a place.
+    /// Prefetches the entries on either side of an index.
     pub fn fetch_around(&self, place: usize) {
         let before = self.range(place.saturating_sub(1)).unwrap_or_default();
         let behind = self.range(place).unwrap_or_else(|| before.clone());
         fetch(&self.bytes[before.start..behind.end]);
     }
 
-    /// Gives an entry another value, which has as many bytes as the present one.
+    /// Overwrites an entry's value with one of the same length.
     pub fn overwrite(&mut self, at: usize, value: &[u8]) {
         if let Some(range) = self.range(at) {
             self.bytes[range.end - value.len()..range.end].copy_from_slice(value);

@@ -1,21 +1,21 @@
-//! Where a partition is, in few bytes: a dozen or two for a partition with three members.
+//! The compact encoding of a route: one to two dozen bytes for three members.
 //!
 //! ```text
-//! partition, generation, version of the members, round and replica of the ballot,
-//! number of copies, then node and shard of each copy and each log replica
+//! partition, generation, membership version, ballot round and replica,
+//! storage replica count, then node and shard of each storage replica and log replica
 //! ```
 //!
-//! All of these are [variable](crate::variable) integers. Its range is not among them: the map has it as the key. The
-//! bytes are hashed when two maps are compared, so programs that compare maps must write the same ones.
+//! All fields are varints. The key range is omitted, because it is the map's key. Map comparison hashes these bytes, so
+//! all releases must encode them identically.
 
 use crate::variable;
 use evenkeel_model::{Ballot, Generation, NodeId, PartitionId, Place, ShardId};
 use evenkeel_wire::message::{Whereabouts, Word};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// The place of the hash of which partition it is, among [`hashes`].
+/// The index in [`hashes`] of the partition identity hash.
 pub(crate) const PARTITION_HASH: usize = 0;
-/// The place of the hash of all that is known of it.
+/// The index of the full route hash.
 pub(crate) const WORD_HASH: usize = 1;
 
 pub(crate) fn write(told: &Whereabouts) -> Vec<u8> {
@@ -32,7 +32,7 @@ pub(crate) fn write(told: &Whereabouts) -> Vec<u8> {
     to
 }
 
-/// The word on a partition, from the front of its bytes.
+/// Decodes the route version from the front of a route.
 fn read_word(from: &mut &[u8]) -> Word {
     Word {
         partition: PartitionId(variable::read(from)),
@@ -42,12 +42,12 @@ fn read_word(from: &mut &[u8]) -> Word {
     }
 }
 
-/// How new a route is.
+/// A route's version.
 pub(crate) fn word(mut route: &[u8]) -> Word {
     read_word(&mut route)
 }
 
-/// The word on a partition, its copies and its log replicas.
+/// Decodes a route's version, storage replicas and log replicas.
 pub(crate) fn read(mut route: &[u8]) -> (Word, Vec<Place>, Vec<Place>) {
     let word = read_word(&mut route);
     let copy_count = variable::read(&mut route) as usize;
@@ -60,7 +60,7 @@ pub(crate) fn read(mut route: &[u8]) -> (Word, Vec<Place>, Vec<Place>) {
     (word, copies, logs)
 }
 
-/// What two maps must have in common of a partition.
+/// The hashes by which two maps compare a partition.
 pub(crate) fn hashes(key: &[u8], route: &[u8]) -> [u64; 2] {
     let mut behind = route;
     for _id_and_generation in 0..2 {

@@ -1,4 +1,4 @@
-//! What a map answers, and how one follows another.
+//! Tests of lookups and map synchronization.
 
 mod model;
 
@@ -139,7 +139,7 @@ fn look_ups_are_answered_in_order_and_name_each_table_and_node_once() {
     let part = encode_item(&Attributes::from_iter([("port", text("Hull"))]));
     let stranger = encode_item(&Attributes::from_iter([("harbour", text("Hull"))]));
     let key = encode_key(&KeyValue::S("Hull".to_owned()), Some(&KeyValue::N(Number::from(7))));
-    /// A table, what is sought and by which key, and the partition that is told, if the table is there.
+    /// A table, a lookup target, a key, and the expected partition if the table exists.
     type Question<'a> = (&'static str, Sought, &'a [u8], Option<Option<u64>>);
     let questions: [Question<'_>; 9] = [
         ("berths", Sought::Owner, b"a", Some(Some(6))),
@@ -164,7 +164,7 @@ fn look_ups_are_answered_in_order_and_name_each_table_and_node_once() {
     assert_eq!((answer.tables.len(), answer.nodes.len(), tags), (1, 3, false));
 }
 
-/// Makes one map equal to another; returns how many questions that took.
+/// Syncs one map with another. Returns the number of requests.
 fn follow(follower: &mut Map, leader: &Map) -> usize {
     let mut questions = 0;
     for part in PARTS {

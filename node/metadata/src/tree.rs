@@ -1,18 +1,18 @@
-//! Keys in order, each with a few bytes: a tree of wide nodes whose leaves are [pages](crate::page).
+//! A B-tree of sorted keys with small values, whose leaves are [pages](crate::page).
 //!
-//! All pages are equally deep, so all look-ups take as many steps: four or five at a million entries. Forks know how
-//! many entries there are below them, and the sums of their hashes. So a key, a place in the order, and what a range
-//! holds are each found on one way down, and two trees that differ somewhere find out where in a few steps.
+//! All leaves are at the same depth, so a lookup takes four or five steps at a million entries. Branches store each
+//! subtree's entry count and hash sums. A key, a rank or a range digest is thus found in one descent, and two trees
+//! locate a difference in a few steps.
 
 mod change;
 
 use crate::page::{Entry, Hash, Page, Sum};
 use std::hint::black_box;
 
-/// Most entries of a page, and most nodes below a fork. Few in tests, so that small trees are deep.
+/// Maximum entries per page and children per branch. Small in tests, so that small trees are deep.
 const WIDTH: usize = if cfg!(test) { 4 } else { 32 };
 
-/// Any number of entries.
+/// An ordered map with range digests.
 #[derive(Debug)]
 pub(crate) struct Tree {
     root: Node,
@@ -26,10 +26,10 @@ enum Node {
     Fork(Box<Fork>),
 }
 
-/// What a node has.
+/// The totals of a subtree.
 #[derive(Clone, Copy, Debug, Default)]
 struct Total {
-    /// Its entries, added up.
+    /// Its entry count and hash sums.
     sum: Sum,
     /// The memory that it has allocated.
     bytes: usize,
@@ -37,33 +37,33 @@ struct Total {
 
 #[derive(Debug)]
 struct Fork {
-    /// From which key on each node but the first one has the entries. They have no values.
+    /// The lower bound of each child but the first, without values.
     bounds: Page,
     nodes: Vec<Node>,
-    /// What each of the nodes has. Look-ups do not need it, and find the nodes in fewer cache lines without it.
+    /// Each child's totals. Stored separately, so that lookups touch fewer cache lines.
     totals: Vec<Total>,
 }
 
-/// How far down a key was followed.
+/// The state of one key's descent.
 struct Way<'a, 'k> {
     key: &'k [u8],
     node: &'a Node,
-    /// The nodes beside that one.
+    /// The neighbours of the current node.
     before: Option<&'a Node>,
     behind: Option<&'a Node>,
-    /// How many entries of the page stand before the key, once the way has come to one.
+    /// The number of entries before the key in its page, once the descent has reached one.
     place: usize,
 }
 
-/// An entry, and the one behind it.
+/// An entry and its successor.
 pub(crate) type Found<'a> = (Entry<'a>, Option<Entry<'a>>);
 
-/// Entries in order.
+/// An in-order iterator over entries.
 pub(crate) struct Walk<'a> {
     tree: &'a Tree,
-    /// The place of the next one.
+    /// The rank of the next entry.
     at: usize,
-    /// The page that was read last, and the place of the next entry there.
+    /// The current page and the next entry's index in it.
     page: Option<(&'a Page, usize)>,
 }
 
@@ -82,7 +82,7 @@ impl Node {
         }
     }
 
-    /// Has the processor fetch all that the next step may need. A key that goes down alone waits less often then.
+    /// Prefetches everything the next step may need, which reduces stalls in a single-key descent.
     fn fetch(&self) {
         match self {
             Node::Page(page) => page.fetch(),
@@ -109,7 +109,7 @@ impl Node {
 }
 
 impl<'a> Way<'a, '_> {
-    /// Takes a step down, or finds the place of the key if this is a page. Whether there is another step.
+    /// Descends one level, or finds the key's index in a page. Returns whether another step follows.
     fn descend(&mut self) -> bool {
         match self.node {
             Node::Page(page) => {
@@ -127,7 +127,7 @@ impl<'a> Way<'a, '_> {
         }
     }
 
-    /// The last entry before the key, and the one behind that entry.
+    /// The last entry before the key, and its successor.
     fn last_before(&self) -> Option<Found<'a>> {
         let page = self.node.keys();
         let last = match self.place.checked_sub(1) {
@@ -140,7 +140,7 @@ impl<'a> Way<'a, '_> {
 }
 
 impl Fork {
-    /// The place of the only node in which a key can be.
+    /// The index of the child that covers a key.
     fn place(&self, key: &[u8]) -> usize {
         self.bounds.seek(key).map_or_else(|before| before, |bound| bound + 1)
     }
@@ -171,7 +171,7 @@ impl Tree {
         Some(page.entry(page.seek(key).ok()?)?.value)
     }
 
-    /// The entries before a key, added up. `of_page` does so for the page in which the key is, or would be.
+    /// Sums the entries before a key. `of_page` does so within the key's page.
     fn before(&self, key: &[u8], of_page: impl Fn(&Page, usize) -> Sum) -> Sum {
         let (mut node, mut sum) = (&self.root, Sum::default());
         loop {
@@ -189,12 +189,12 @@ impl Tree {
         }
     }
 
-    /// How many entries stand before a key.
+    /// The number of entries before a key.
     pub fn rank(&self, key: &[u8]) -> usize {
         self.before(key, |_, entries| Sum { entries, ..Sum::default() }).entries
     }
 
-    /// The entries of a range, added up.
+    /// Sums the entries of a range.
     pub fn sum(&self, lower: &[u8], upper: Option<&[u8]>) -> Sum {
         let of_page = |page: &Page, before| {
             page.entries().take(before).fold(Sum::default(), |sum, entry| sum + entry.sum(self.hash))
@@ -204,12 +204,12 @@ impl Tree {
         if begin.entries < end.entries { end - begin } else { Sum::default() }
     }
 
-    /// The way of a key from the root on.
+    /// Starts a key's descent at the root.
     fn way<'k>(&self, key: &'k [u8]) -> Way<'_, 'k> {
         Way { key, node: &self.root, before: None, behind: None, place: 0 }
     }
 
-    /// The last entry before a key, and the one behind that entry.
+    /// The last entry before a key, and its successor.
     pub fn last_before(&self, key: &[u8]) -> Option<Found<'_>> {
         let mut way = self.way(key);
         while way.descend() {
@@ -218,8 +218,8 @@ impl Tree {
         way.last_before()
     }
 
-    /// The same for several keys, where there are any. They go down together: the memory that they need for a step is
-    /// fetched for all of them at once.
+    /// The same for a batch of optional keys. They descend in lockstep, so each step's memory is prefetched for all at
+    /// once.
     pub fn last_before_each<'k>(
         &self,
         keys: impl Iterator<Item = Option<&'k [u8]>>,
@@ -235,12 +235,12 @@ impl Tree {
         ways.iter().map(|way| way.as_ref()?.last_before()).collect()
     }
 
-    /// The entries from a place in the order on.
+    /// Iterates over the entries from a rank.
     pub fn from(&self, at: usize) -> Walk<'_> {
         Walk { tree: self, at, page: None }
     }
 
-    /// The page of a place in the order, and the entry's place there.
+    /// The page that holds a rank, and the entry's index in it.
     fn page_at(&self, mut at: usize) -> Option<(&Page, usize)> {
         let mut node = &self.root;
         loop {
@@ -287,7 +287,7 @@ mod tests {
         [1, 2].map(|which| xxh3_64_with_seed(key, which * u64::from(value[0])))
     }
 
-    /// Few different bytes, so that many keys begin with each other.
+    /// A small alphabet, so that many keys are prefixes of each other.
     fn key() -> impl Strategy<Value = Vec<u8>> {
         prop::collection::vec(prop::sample::select(vec![0u8, 1, 7, 128, 255]), 0..6)
     }

@@ -1,4 +1,4 @@
-//! Integers of as few bytes as they need: seven bits in each, the lowest first (LEB128).
+//! Varints: seven bits per byte, least significant first (LEB128).
 
 /// Appends an integer.
 pub(crate) fn write(to: &mut Vec<u8>, mut value: u64) {

@@ -1,6 +1,6 @@
-//! What is said about archives: which content one is asked for, what a backup is, and how backups and jobs are named.
+//! Archive types: restore sources, backups, and backup and job ids.
 //!
-//! How an archive stands in an object store is no matter of this crate.
+//! The object store layout is not defined in this crate.
 
 use crate::catalogue::{Reader, RowError, integer, map, text};
 use crate::ids::{ClusterId, PartitionId, TableId};
@@ -11,7 +11,7 @@ use rkyv::{Archive, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Content that an archive has: what a partition held at a time.
+/// Archived content: one partition as of a time.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Source {
     /// The cluster.
@@ -27,63 +27,63 @@ pub struct Source {
 /// A range of keys, and where its content is.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// The least encoded key.
+    /// Inclusive lower bound of the encoded keys.
     pub lower: Vec<u8>,
-    /// The least encoded key behind the range; nothing for no end.
+    /// Exclusive upper bound; `None` if unbounded.
     pub upper: Option<Vec<u8>>,
     /// Its content. The source may have held more than the range.
     pub source: Source,
 }
 
-/// The name of a backup, an export or an import: when it was asked for, and a random number. In texts, ARNs among them, it
-/// is `01489602797149-73d8d5bc`; texts are in the order of time.
+/// The id of a backup, export or import: its request time and a random number. The text form, also used in ARNs, is
+/// `01489602797149-73d8d5bc` and sorts by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId {
     /// Milliseconds since the Unix epoch.
     pub ms: u64,
-    /// Tells it from others of that moment.
+    /// Distinguishes ids of the same millisecond.
     pub random: u32,
 }
 
-/// A text that names no backup, export or import.
+/// An invalid backup, export or import id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not of the form 01489602797149-73d8d5bc")]
 pub struct JobIdError(pub String);
 
-/// Who wanted a backup.
+/// What triggered a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupKind {
-    /// Somebody asked for it.
+    /// A user request.
     User,
-    /// It was made because its table was deleted.
+    /// The deletion of its table.
     System,
 }
 
-/// What is known of a backup. Its content is that of its parts, in the archive.
+/// Backup metadata. Its parts refer to content in the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
-    /// How it is named in ARNs.
+    /// Its id in ARNs.
     pub id: JobId,
     /// The name that its owner gave it.
     pub name: String,
-    /// Who wanted it.
+    /// What triggered it.
     pub kind: BackupKind,
     /// The table's row of the catalogue at that time, as a stored item.
     pub table: Vec<u8>,
     /// All parts are as of this time.
     pub time: Timestamp,
-    /// How many items it has, about.
+    /// Approximate item count.
     pub items: u64,
-    /// Their size by DynamoDB's rules, about.
+    /// Approximate size by DynamoDB's rules.
     pub bytes: u64,
-    /// From when on it may be deleted, in milliseconds since the Unix epoch.
+    /// Expiry, in Unix milliseconds.
     pub expires_ms: Option<u64>,
     /// The parts, in the order of their keys. Together they hold all keys.
     pub parts: Vec<Part>,
 }
 
 impl Source {
-    /// Stands for the time up to which the archive goes.
+    /// Sentinel for the latest archived time.
     pub const NEWEST: Timestamp = Timestamp(u64::MAX);
 
     pub(crate) fn to_value(self) -> AttributeValue {
@@ -95,7 +95,7 @@ impl Source {
         ])
     }
 
-    /// The source that stands in a row as the map `source`.
+    /// Reads a row's `source` map.
     pub(crate) fn from_row(row: &Reader<'_>) -> Result<Source, RowError> {
         let source = row.map("source")?.ok_or(RowError { attribute: "source" })?;
         let row = Reader(&source);
@@ -160,13 +160,13 @@ impl FromStr for JobId {
             let (ms, random) = text.split_once('-')?;
             Some(JobId { ms: ms.parse().ok()?, random: u32::from_str_radix(random, 16).ok()? })
         };
-        // Each has one text only.
+        // Accept only the canonical form.
         read().filter(|id| id.to_string() == text).ok_or_else(|| JobIdError(text.to_owned()))
     }
 }
 
 impl BackupKind {
-    /// DynamoDB's name of it.
+    /// Its name in DynamoDB's API.
     pub fn name(self) -> &'static str {
         match self {
             BackupKind::User => "USER",
@@ -180,7 +180,7 @@ impl BackupKind {
 }
 
 impl Backup {
-    /// The backup as a stored item. Attributes that a program does not know are nothing to it.
+    /// Encodes the backup as a stored item. Readers ignore unknown attributes.
     pub fn encode(&self) -> Vec<u8> {
         let mut pairs = vec![
             ("id", text(&self.id.to_string())),
@@ -196,7 +196,7 @@ impl Backup {
         encode_item(&pairs.into_iter().collect::<Attributes>())
     }
 
-    /// The backup that an item holds. It may be larger than items of tables are.
+    /// Decodes a backup. It may exceed the item size limit.
     ///
     /// # Errors
     /// The first attribute that is absent or malformed; `backup` if this is no item.

@@ -1,16 +1,16 @@
-//! Rows that stand beside items: in a partition's margin, or behind one item.
+//! System rows, stored in a partition's margin (a reserved key range at its start) or directly after an item.
 //!
-//! A partition keeps what it has to remember among its items, so that all copies have it and nothing treats it apart. No
-//! item's key can be taken for that of such a row:
+//! A partition stores its own state among its items, so it is replicated with no special handling. System keys never
+//! collide with item keys:
 //!
 //! | part | bytes |
 //! |---|---|
-//! | base | in the margin: the partition's lower bound, padded with zeros to 8 bytes; behind an item: that item's key |
-//! | mark | three zeros, which no key of an item has in a row behind its hash |
+//! | base | in the margin: the partition's lower bound, zero-padded to 8 bytes; after an item: that item's key |
+//! | marker | three zeros, a sequence that no item key has after its hash |
 //! | kind | one byte, [`Aside`] |
-//! | rest | what tells rows of one kind apart, see there |
+//! | suffix | identifies the row within its kind |
 //!
-//! The image is that of an item with a flag ([`crate::item::aside_image`]).
+//! The image is an item image with a flag set ([`crate::item::aside_image`]).
 
 use crate::key::{INDEX_TABLE, skip_value};
 use crate::limits::LOCAL_INDEXES_MAX;
@@ -18,26 +18,26 @@ use crate::limits::LOCAL_INDEXES_MAX;
 /// Bytes of the hash with which every key begins.
 const HASH_BYTES: usize = 8;
 const MARK: [u8; 3] = [0; 3];
-/// Behind the rows of every kind.
+/// Sorts after every kind.
 const BEHIND: u8 = 0xFF;
 
-/// What a row beside items is. The comments say where it stands, and what the rest of its key is.
+/// The kind of a system row. Each variant documents its location and key suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Aside {
-    /// The head of the partition's feed ([`crate::changes::Head`]). Margin; nothing.
+    /// The head of the partition's feed ([`crate::changes::Head`]). Margin; no suffix.
     Head = 1,
-    /// A change that others have to hear of ([`crate::changes::Change`]). Margin; a [`crate::changes::Turn`].
+    /// A change record for indexes and streams ([`crate::changes::Change`]). Margin; a [`crate::changes::Turn`].
     Change = 2,
-    /// Up to where an index has the changes of a feed: a slot, u64 little-endian. Margin; the feed, u64 big-endian.
+    /// The slot up to which an index has applied a feed, u64 little-endian. Margin; the feed, u64 big-endian.
     Cursor = 3,
-    /// An item that waits for the decision of a transaction. Margin; the transaction, u128 big-endian, and a number, u16
+    /// A prepared item of an undecided transaction. Margin; the transaction, u128 big-endian, and a number, u16
     /// big-endian.
     Prepared = 4,
-    /// The name of a transaction that was carried out, with a hash of it, u64 little-endian. Behind the first item that it
-    /// has written; the name, u128 big-endian.
+    /// The idempotency token of a committed transaction, with the transaction's hash, u64 little-endian. After the
+    /// first item it wrote; the token, u128 big-endian.
     Token = 5,
-    /// Something is to be deleted. Margin; when, in milliseconds since the Unix epoch, u64 big-endian, and its whole key.
+    /// A scheduled deletion. Margin; the due time in Unix milliseconds, u64 big-endian, and the full key.
     Due = 6,
 }
 
@@ -48,7 +48,7 @@ impl Aside {
     }
 }
 
-/// The place in a partition's range where it keeps rows of its own.
+/// The key range that a partition reserves for its system rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Margin {
     begin: Vec<u8>,
@@ -56,7 +56,7 @@ pub struct Margin {
 }
 
 impl Margin {
-    /// Of the partition with this lower bound.
+    /// The margin of the partition with this lower bound.
     pub fn of(lower: &[u8]) -> Margin {
         let mut begin = lower.to_vec();
         begin.resize(lower.len().max(HASH_BYTES), 0);
@@ -65,74 +65,74 @@ impl Margin {
         Margin { begin, end }
     }
 
-    /// Whether a key lies there.
+    /// Whether a key is in the margin.
     pub fn contains(&self, key: &[u8]) -> bool {
         // Nearly all keys differ in these three bytes.
         let mark = key.get(self.begin.len() - MARK.len()..self.begin.len());
         mark == Some(&MARK[..]) && self.begin.as_slice() <= key && key < self.end.as_slice()
     }
 
-    /// The least key there.
+    /// The inclusive lower bound.
     pub fn begin(&self) -> &[u8] {
         &self.begin
     }
 
-    /// The least key behind it.
+    /// The exclusive upper bound.
     pub fn end(&self) -> &[u8] {
         &self.end
     }
 
-    /// The key of a row there.
+    /// The key of a margin row.
     pub fn key(&self, kind: Aside, rest: &[u8]) -> Vec<u8> {
         [&self.begin[..], &[kind as u8], rest].concat()
     }
 
-    /// The kind of a row there and the rest of its key; nothing if the key lies elsewhere, or is of no known kind.
+    /// A margin row's kind and key suffix; `None` for other keys and unknown kinds.
     pub fn parse<'a>(&self, key: &'a [u8]) -> Option<(Aside, &'a [u8])> {
         let (&kind, rest) = key.strip_prefix(self.begin.as_slice())?.split_first()?;
         Some((Aside::from_byte(kind)?, rest))
     }
 
-    /// All rows of a kind: the least key, and the least one behind them.
+    /// The half-open key range of all rows of a kind.
     pub fn rows(&self, kind: Aside) -> (Vec<u8>, Vec<u8>) {
         (self.key(kind, &[]), [&self.begin[..], &[kind as u8 + 1]].concat())
     }
 }
 
-/// The key of a row that goes with an item wherever a split puts that.
+/// The key of a system row that stays with its item across splits.
 pub fn behind_item(key: &[u8], kind: Aside, rest: &[u8]) -> Vec<u8> {
     [key, &MARK, &[kind as u8], rest].concat()
 }
 
-/// Whether this is the key of an item of a table, and not of a row beside it or of a local index.
+/// Whether this is an item's key, rather than a system row's or a local index row's.
 pub fn is_item(key: &[u8]) -> bool {
     let behind_hash = key.get(HASH_BYTES..).unwrap_or_default();
     mark_in(behind_hash).is_none() && local_index_in(behind_hash).is_none()
 }
 
-/// The local index in whose rows this key stands; nothing for any other key.
+/// The local index that this key belongs to, if any.
 pub fn local_index_of(key: &[u8]) -> Option<u8> {
     let behind_hash = key.get(HASH_BYTES..)?;
     local_index_in(behind_hash).filter(|_| mark_in(behind_hash).is_none())
 }
 
-/// What a row beside items is, by its key alone; nothing for items and for rows of local indexes.
+/// The kind of a system row, from its key; `None` for items and local index rows.
 pub fn kind_of(key: &[u8]) -> Option<Aside> {
     let mut rest = key.get(HASH_BYTES..)?;
     loop {
         let behind = &rest[mark_in(rest)? + MARK.len()..];
-        // What stands before the mark may end with zeros.
+        // The bytes before the marker may end with zeros.
         let kind = behind.iter().position(|&byte| byte != 0)?;
         if behind[kind] != BEHIND {
             return Aside::from_byte(behind[kind]);
         }
-        // Thus ends the lower bound of a partition. The mark of its margin follows.
+        // That was the end of a partition's lower bound. Its margin marker follows.
         rest = &behind[kind + 1..];
     }
 }
 
-/// The key at which a partition is split that should be split here: it parts no item from its rows and, if the table has
-/// local indexes, no collection.
+/// Adjusts a requested split key so that it separates no item from its system rows and, with local indexes, divides no
+/// item collection.
 pub fn split_key(wish: &[u8], keeps_collections: bool) -> Vec<u8> {
     let collection = if keeps_collections { collection_of(wish) } else { None };
     let mut key = collection.unwrap_or(wish).to_vec();
@@ -141,7 +141,7 @@ pub fn split_key(wish: &[u8], keeps_collections: bool) -> Vec<u8> {
     let before = &behind_hash[..mark.unwrap_or(behind_hash.len())];
     let kept = before.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
     if mark.is_some() || kept < behind_hash.len() {
-        // Rows behind an item whose key ends with zeros begin before others that have its key as a prefix.
+        // If an item's key ends with zeros, its system rows start before other keys with that prefix.
         key.truncate(HASH_BYTES + kept);
         key.extend(MARK);
         key.push(BEHIND);
@@ -149,7 +149,7 @@ pub fn split_key(wish: &[u8], keeps_collections: bool) -> Vec<u8> {
     key
 }
 
-/// The part of a key up to the index id: what all rows of a collection begin with. Nothing if the key ends before.
+/// The key prefix shared by an item collection, up to the index id. `None` if the key is too short.
 pub fn collection_of(key: &[u8]) -> Option<&[u8]> {
     let rest = skip_value(key.get(HASH_BYTES..)?)?;
     Some(&key[..key.len() - rest.len()])
@@ -282,7 +282,7 @@ mod tests {
             for key in &keys {
                 let row = behind_item(key, Aside::Token, &[0xFF; 16]);
                 prop_assert_eq!(*key < split, row < split);
-                // A row is no reason for another place than its item.
+                // A system row stays on its item's side.
                 prop_assert!(split_key(&row, false) > *key);
             }
             let moved = keys.iter().filter(|key| (key.as_slice() < wish) != (**key < split)).count();

@@ -1,21 +1,20 @@
-//! The catalogue of the cluster: which tables and partitions there are, as items of partition 0.
+//! The cluster catalogue: tables and partitions, stored as items of partition 0.
 //!
-//! The catalogue is a table like every other, with a string partition key and a string sort key:
+//! The catalogue is an ordinary table with a string partition key and a string sort key:
 //!
 //! | pk | sk | row |
 //! |---|---|---|
 //! | `table` | table name | [`TableRow`] |
 //! | `partition` | partition id, 20 digits | [`PartitionRow`] |
 //! | `node` | node id, 10 digits | [`NodeRow`] |
-//! | `sequence` | `id` | the greatest id given so far, [`SequenceRow`] |
-//! | `told` | table id, 20 digits | which of the table's settings all its partitions know, [`ToldRow`] |
+//! | `sequence` | `id` | the highest allocated id, [`SequenceRow`] |
+//! | `told` | table id, 20 digits | the settings version that all its partitions have, [`ToldRow`] |
 //! | `user` | user name | [`UserRow`] |
-//! | `recovery` | table id, 20 digits | whether the table can be restored to any second, [`RecoveryRow`] |
-//! | `origin` | partition id, 20 digits | what a partition that is being restored begins with, [`OriginRow`] |
+//! | `recovery` | table id, 20 digits | point-in-time recovery settings, [`RecoveryRow`] |
+//! | `origin` | partition id, 20 digits | the source of a partition being restored, [`OriginRow`] |
 //!
-//! This module only converts rows from and to attributes; the control plane decides who writes them, and when. A
-//! partition's own log decides who the members of its group are. Its row lists the members at the time of writing,
-//! which are the first to ask.
+//! This module only converts rows to and from attributes; the control plane writes them. A partition's own log is
+//! authoritative for its membership. Its row lists the members at the time of writing, which callers try first.
 
 use crate::aside::Margin;
 use crate::ids::{Generation, MemberId, NodeId, PartitionId, ShardId, TableId};
@@ -72,7 +71,7 @@ pub fn partition_key(id: PartitionId) -> Vec<u8> {
     row_key(PARTITION, &format!("{:020}", id.0))
 }
 
-/// Key of the row that hands out ids.
+/// Key of the id allocator's row.
 pub fn sequence_key() -> Vec<u8> {
     row_key(SEQUENCE, "id")
 }
@@ -87,7 +86,7 @@ pub fn partitions_prefix() -> Vec<u8> {
     collection_prefix(&KeyValue::S(PARTITION.to_owned()))
 }
 
-/// Why an item of the catalogue is not the row it should be.
+/// A malformed catalogue row.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("catalogue row: attribute {attribute} is absent or malformed")]
 pub struct RowError {
@@ -95,10 +94,10 @@ pub struct RowError {
     pub attribute: &'static str,
 }
 
-/// Where a table is in its life.
+/// A table's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableStatus {
-    /// Its partitions are being made.
+    /// Its partitions are being created.
     Creating,
     /// Open to requests.
     Active,
@@ -123,7 +122,7 @@ impl TableStatus {
     }
 }
 
-/// Provisioned throughput in capacity units a second; tables on demand have none.
+/// Provisioned throughput in capacity units per second. On-demand tables have none.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Throughput {
     /// Read capacity units.
@@ -141,19 +140,19 @@ impl From<&ArchivedThroughput> for Throughput {
 /// A table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableRow {
-    /// Its identity; a table made again under the same name has another.
+    /// Its id. A table recreated under the same name gets a new one.
     pub id: TableId,
     /// Its name.
     pub name: String,
-    /// What identifies its items.
+    /// Its key schema.
     pub schema: KeySchema,
-    /// Where it is in its life.
+    /// Its lifecycle state.
     pub status: TableStatus,
-    /// Rises whenever something changes that its partitions must know.
+    /// Increases with every change that must reach its partitions.
     pub version: u64,
     /// Milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// Provisioned throughput, or nothing for on demand.
+    /// Provisioned throughput; `None` for on-demand.
     pub throughput: Option<Throughput>,
     /// When the table was last switched to on demand, in milliseconds since the Unix epoch.
     pub on_demand_since_ms: Option<u64>,
@@ -161,40 +160,40 @@ pub struct TableRow {
     pub deletion_protection: bool,
     /// Its tags: values by key.
     pub tags: BTreeMap<String, String>,
-    /// What else was set.
+    /// Other settings.
     pub settings: TableSettings,
     /// Whether one of its partitions was ever split. Only then the ids of its partitions are not consecutive.
     pub is_split: bool,
-    /// What its partitions do besides keeping its items.
+    /// Its table features: indexes, stream, TTL.
     pub duties: Duties,
 }
 
-/// A partition: a contiguous range of encoded keys of one table, and where its copies are.
+/// A partition: a contiguous range of one table's encoded keys, and the location of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartitionRow {
     /// The table it belongs to.
     pub table: TableId,
-    /// The least encoded key that belongs to it; empty for the first partition.
+    /// Inclusive lower bound; empty for the first partition.
     pub lower: Vec<u8>,
-    /// The least encoded key behind it; nothing for the last partition.
+    /// Exclusive upper bound; `None` for the last partition.
     pub upper: Option<Vec<u8>>,
     /// Its identity.
     pub id: PartitionId,
     /// Counts changes of range or owner.
     pub generation: Generation,
-    /// The members its group began with.
+    /// Its group's initial members.
     pub founders: Vec<Seat>,
     /// Its members; the first one should lead.
     pub replicas: Vec<Seat>,
-    /// The numbers of members that are not known to be made yet.
+    /// Members not yet known to have been created.
     pub unmade: Vec<MemberId>,
-    /// The split that is to be made of it. It stands here before the group hears of it, and until the halves have rows.
+    /// The planned split. Recorded before the group is asked to split, and kept until the children have rows.
     pub split: Option<PlannedSplit>,
-    /// The partition whose split has made it.
+    /// The partition it was split from.
     pub parent: Option<PartitionId>,
 }
 
-/// The greatest table or partition id given so far.
+/// The highest table or partition id allocated so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SequenceRow {
     /// That id.
@@ -202,7 +201,7 @@ pub struct SequenceRow {
 }
 
 impl TableRow {
-    /// A table that is open to requests, and of which nothing else is set.
+    /// An active table with default settings.
     pub fn new(id: TableId, name: impl Into<String>, schema: KeySchema) -> TableRow {
         TableRow {
             id,
@@ -221,7 +220,7 @@ impl TableRow {
         }
     }
 
-    /// The row as an item.
+    /// Encodes the row as an item.
     pub fn to_attributes(&self) -> Attributes {
         let mut pairs = vec![
             ("pk", text(TABLE)),
@@ -261,7 +260,7 @@ impl TableRow {
         pairs.into_iter().collect()
     }
 
-    /// The row that an item holds.
+    /// Decodes the row from an item.
     ///
     /// # Errors
     /// The first attribute that is absent or malformed.
@@ -316,15 +315,15 @@ impl PartitionRow {
         self.lower.as_slice() <= key && self.upper.as_deref().is_none_or(|upper| key < upper)
     }
 
-    /// Whether it can be split at this key so that both halves have room for rows of their own, and those that are there
-    /// stay in the left one.
+    /// Whether a split at this key leaves both children key space for system rows, and the existing ones in the left
+    /// child.
     pub fn may_part_at(&self, key: &[u8]) -> bool {
         let (own, right) = (Margin::of(&self.lower), Margin::of(key));
         let has_room = self.upper.as_deref().is_none_or(|upper| right.end() <= upper);
         own.end() <= key && self.owns(key) && has_room
     }
 
-    /// The row as an item.
+    /// Encodes the row as an item.
     pub fn to_attributes(&self) -> Attributes {
         let mut pairs = vec![
             ("pk", text(PARTITION)),
@@ -357,7 +356,7 @@ impl PartitionRow {
         pairs.into_iter().collect()
     }
 
-    /// The row that an item holds.
+    /// Decodes the row from an item.
     ///
     /// # Errors
     /// The first attribute that is absent or malformed.
@@ -383,13 +382,13 @@ impl PartitionRow {
     }
 }
 
-/// Those of a group's founders that begin with the content, if there is some from the start: the only one, or the first two
-/// of three. So every majority has a member with all of it.
+/// The initial members that load restored content: the only one, or the first two of three. So every majority includes
+/// one with the full content.
 pub fn loaders(founders: &[Seat]) -> &[Seat] {
     &founders[..founders.len().min(2)]
 }
 
-/// Members as a list of lists of three numbers. What a member keeps is not said there.
+/// Encodes members as a list of number triples, without their kind.
 fn seats(seats: &[Seat]) -> AttributeValue {
     let one = |seat: &Seat| {
         let numbers = [seat.member.0, seat.place.node.0, seat.place.shard.0.into()];
@@ -406,12 +405,12 @@ fn seat(value: &AttributeValue) -> Option<Seat> {
 }
 
 impl SequenceRow {
-    /// The row as an item.
+    /// Encodes the row as an item.
     pub fn to_attributes(&self) -> Attributes {
         [("pk", text(SEQUENCE)), ("sk", text("id")), ("last", integer(self.last))].into_iter().collect()
     }
 
-    /// The row that an item holds.
+    /// Decodes the row from an item.
     ///
     /// # Errors
     /// The first attribute that is absent or malformed.

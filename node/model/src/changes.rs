@@ -1,19 +1,19 @@
-//! Changes of items, as a partition keeps them for global indexes and streams, and the head of its feed.
+//! Change records for global indexes and streams, and the head of a partition's feed.
 //!
-//! A change is a row in the margin ([`crate::aside`]), made in the same entry of the log as the item. Behind the header
-//! of every stored image stand, all integers little-endian:
+//! A change is a system row in the margin ([`crate::aside`]), written in the same log entry as its item. These fields
+//! follow the image header, little-endian:
 //!
 //! | bytes | field |
 //! |---|---|
 //! | 1 | cause: [`Cause`] |
-//! | 1 | images: 1 old, 2 new, 4 the old one is whole, 8 the new one is whole |
+//! | 1 | images: 1 old, 2 new, 4 the old one is complete, 8 the new one is complete |
 //! | 2 | length of the key |
 //! | 4 | length of the old image |
 //! | 8 | stream |
 //! | 8 | index |
 //! | … | key, old image, new image |
 //!
-//! The *feed* of a partition is all of them in order. Its head says who has which, and is a row of attributes.
+//! A partition's *feed* is its changes in order. The head is a row of attributes that tracks each consumer's progress.
 
 use crate::catalogue::{Reader, RowError, integer, map};
 use crate::ids::{PartitionId, Slot, TableId};
@@ -33,20 +33,20 @@ const NEW_IS_WHOLE: u8 = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Cause {
-    /// Somebody asked for it.
+    /// A client request.
     Request = 0,
-    /// It has expired.
+    /// TTL expiry.
     Expiry = 1,
-    /// It has not: an index that is new gets it as it is.
+    /// No change: the item is backfilled into a new index.
     Refill = 2,
 }
 
-/// What a write has made of an item.
+/// The change record of one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Change<'a> {
-    /// Why.
+    /// The cause.
     pub cause: Cause,
-    /// Version of the row that switched on the stream of which this is a record; 0 if it is in none.
+    /// The table row version that enabled this record's stream; 0 if it is in no stream.
     pub stream: u64,
     /// For [`Cause::Refill`] the hidden table of the index; else the default one.
     pub index: TableId,
@@ -54,11 +54,11 @@ pub struct Change<'a> {
     pub key: &'a [u8],
     /// The item before, or those of its attributes that indexes need.
     pub old: Option<&'a [u8]>,
-    /// Whether the former is all of it.
+    /// Whether `old` is the complete item.
     pub old_is_whole: bool,
     /// The item after, or those of its attributes that indexes need.
     pub new: Option<&'a [u8]>,
-    /// Whether the former is all of it.
+    /// Whether `new` is the complete item.
     pub new_is_whole: bool,
 }
 
@@ -85,7 +85,7 @@ impl<'a> Change<'a> {
         aside_image(&body)
     }
 
-    /// The change in a stored image, and when it was made; nothing if it holds none.
+    /// Parses a stored image into its header and change; `None` if it is not a change.
     pub fn parse(image: &'a [u8]) -> Option<(StoredHeader, Change<'a>)> {
         let header = StoredHeader::read(image).ok()?;
         let (fields, rest) = image[HEADER_BYTES..].split_first_chunk::<FIELDS_BYTES>()?;
@@ -111,7 +111,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// Where a change stands in its feed.
+/// A change's position in its feed.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Turn {
     /// The slot of the entry that has it.
@@ -126,7 +126,7 @@ impl Turn {
         Turn { slot, ordinal: 0 }
     }
 
-    /// What the key of its row ends with; it sorts like the turns.
+    /// The order-preserving key suffix of its row.
     pub fn to_bytes(self) -> [u8; 10] {
         let mut bytes = [0; 10];
         bytes[..8].copy_from_slice(&self.slot.0.to_be_bytes());
@@ -134,7 +134,7 @@ impl Turn {
         bytes
     }
 
-    /// The turn that such a key names.
+    /// Parses such a key suffix.
     pub fn from_bytes(bytes: &[u8]) -> Option<Turn> {
         let (slot, ordinal) = bytes.split_first_chunk()?;
         Some(Turn {
@@ -153,24 +153,24 @@ impl From<&ArchivedTurn> for Turn {
 /// The head of a feed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Head {
-    /// The partition in which the feed began. It goes on in the left half of each split.
+    /// The partition in which the feed began. The left child continues it at each split.
     pub feed: u64,
-    /// It has the changes behind this slot.
+    /// The feed holds the changes after this slot.
     pub begins: Slot,
-    /// The feed that it continues for the keys of a right half.
+    /// For a right child, the feed it branched from.
     pub parent: Option<Origin>,
-    /// The shards of the stream, oldest first; those of which nothing is left are not among them.
+    /// The stream's shards, oldest first, without fully trimmed ones.
     pub shards: Vec<StreamShard>,
-    /// What global indexes have of it.
+    /// The progress of each global index.
     pub sent: Vec<Sent>,
-    /// What still has to go through all items.
+    /// Unfinished backfill scans.
     pub walks: Vec<Walk>,
 }
 
-/// The feed from which another one comes.
+/// A parent feed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// Its name.
+    /// Its id.
     pub feed: u64,
     /// The lower bound of the partition that has it. No split changes that.
     pub lower: Vec<u8>,
@@ -181,35 +181,35 @@ pub struct Origin {
 pub struct StreamShard {
     /// The partition.
     pub partition: PartitionId,
-    /// The one whose split has made it, if that had records too.
+    /// The parent partition, if it had records too.
     pub parent: Option<PartitionId>,
-    /// They stand behind this slot.
+    /// Its records follow this slot.
     pub begins: Slot,
     /// The slot of the last entry, if the partition was split.
     pub ends: Option<Slot>,
-    /// When the first one may have been made, in milliseconds since the Unix epoch.
+    /// The earliest possible record time, in Unix milliseconds.
     pub began_ms: u64,
 }
 
-/// What a global index has of a feed.
+/// A global index's progress in a feed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sent {
     /// The index: its hidden table.
     pub index: TableId,
     /// Changes before this slot are of no interest to it.
     pub since: Slot,
-    /// It has everything up to here.
+    /// It has applied all changes up to this slot.
     pub upto: Slot,
-    /// Where the walk for it has ended; 0 before.
+    /// The slot at which its backfill scan ended; 0 until then.
     pub filled: Slot,
 }
 
-/// Something that goes through all items of a partition.
+/// A backfill scan over a partition's items.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Walk {
-    /// The index that is to get them. 0 writes the rows that say when something is due.
+    /// The target index; 0 backfills TTL rows.
     pub index: TableId,
-    /// The least key that it has not seen.
+    /// The key at which the scan resumes.
     pub from: Vec<u8>,
 }
 

@@ -32,8 +32,8 @@ identity!(
     PartitionId(u64)
 );
 identity!(
-    /// Counts the lives of a partition id. It rises whenever the range or the owner changes, and a request that names
-    /// an older one is redirected.
+    /// The incarnation of a partition id. It increases whenever the range or owner changes, and a request with an older
+    /// one is redirected.
     Generation(u32)
 );
 identity!(
@@ -41,13 +41,12 @@ identity!(
     NodeId(u32)
 );
 identity!(
-    /// A shard of a node: the owner of a log and of partitions. Their number is fixed when a node is
-    /// formatted; a thread runs one or more.
+    /// A shard of a node: owns a WAL and partitions. The shard count is fixed when the node is formatted; a thread runs
+    /// one or more.
     ShardId(u16)
 );
 identity!(
-    /// The number of a member of a partition's group, valid for ever: neither another machine nor one with an emptied
-    /// disk gets it again.
+    /// The id of a member of a partition's group. Never reused for another machine or a wiped disk.
     MemberId(u32)
 );
 identity!(
@@ -66,7 +65,7 @@ impl TableId {
 }
 
 impl Generation {
-    /// Of a partition that begins with content from an archive. No program makes such a one empty.
+    /// Marks a partition restored from an archive. No version creates such a partition empty.
     pub const WITH_CONTENT: Generation = Generation(0x8000_0000);
 }
 

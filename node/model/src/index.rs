@@ -1,12 +1,12 @@
-//! Secondary indexes: the keys of their rows, and what these rows hold of an item.
+//! Secondary indexes: row keys and projections.
 //!
 //! | index | its rows | key |
 //! |---|---|---|
-//! | local | stand in the item's collection | hash, partition key, index id 1 to 5, sort key of the index, sort key of the table |
-//! | global | are the items of a hidden table | hash of the partition attributes, these, 0, sort attributes, partition and sort key of the table |
+//! | local | are in the item's collection | hash, partition key, index id 1 to 5, index sort key, table sort key |
+//! | global | are the items of a hidden table | hash of the partition attributes, these, 0, sort attributes, the table's partition and sort key |
 //!
-//! Values are encoded as in [`crate::key`]. Partitions, routers and the simulator use the same functions, so that they
-//! look where the others have written.
+//! Values are encoded as in [`crate::key`]. Partitions, routers and the simulator share these functions, so they agree
+//! on keys.
 
 use crate::aside::collection_of;
 use crate::item::{ItemView, encode_item};
@@ -20,9 +20,9 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The key of a global index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexKey {
-    /// Rows with equal values of these stand together; at least one.
+    /// The partition key attributes; at least one.
     pub partition: Vec<KeyAttribute>,
-    /// Those rows are sorted by these.
+    /// The sort key attributes.
     pub sort: Vec<KeyAttribute>,
 }
 
@@ -37,7 +37,7 @@ pub enum Projection {
     Include(Vec<String>),
 }
 
-/// Why an item cannot stand in a table with this index. The texts are DynamoDB's own.
+/// Why an item is invalid for an index of its table. The messages are DynamoDB's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IndexFault {
     /// A key attribute has another type.
@@ -102,7 +102,7 @@ pub enum IndexFault {
 }
 
 impl IndexFault {
-    /// The same fault in an item that an update has made.
+    /// The equivalent error for the result of an update.
     pub fn of_update(self) -> IndexFault {
         match self {
             IndexFault::Type { .. } => IndexFault::MistypedByUpdate,
@@ -116,13 +116,13 @@ fn type_of(is_binary: bool) -> &'static str {
     if is_binary { "binary" } else { "string" }
 }
 
-/// What DynamoDB calls a part of a key, and how long that may be.
+/// DynamoDB's name and size limit for a key part.
 fn part_of(is_sort: bool) -> (&'static str, usize) {
     if is_sort { ("range", SORT_KEY_BYTES_MAX) } else { ("hash", PARTITION_KEY_BYTES_MAX) }
 }
 
 impl KeyAttribute {
-    /// The value of this attribute in an item that is to stand in an index; nothing if it is absent.
+    /// This index key attribute's value in an item; `None` if absent.
     ///
     /// # Errors
     /// It has another type, or is empty.
@@ -131,7 +131,7 @@ impl KeyAttribute {
         let value = match (&found.value, self.key_type) {
             (ArchivedAttributeValue::S(text), KeyType::S) => KeyValue::S(text.as_str().to_owned()),
             (ArchivedAttributeValue::B(bytes), KeyType::B) => KeyValue::B(bytes.to_vec()),
-            // Items are checked when they arrive, so it is normal.
+            // Items are validated on arrival, so it is normalised.
             (ArchivedAttributeValue::N(number), KeyType::N) => {
                 KeyValue::N(Number::from_archived(number).unwrap_or(Number::ZERO))
             }
@@ -150,11 +150,11 @@ impl KeyAttribute {
 }
 
 impl IndexKey {
-    /// The values of an item, first those of the partition key; nothing if one is absent, so that the item is not in the
-    /// index.
+    /// An item's index key values, partition attributes first. `None` if one is absent, so that the item is not
+    /// indexed.
     ///
     /// # Errors
-    /// See [`IndexFault`]: a wrong value is one, whether others are absent or not.
+    /// See [`IndexFault`]. An invalid value is an error even if others are absent.
     pub fn values(&self, index: &str, item: &ItemView<'_>) -> Result<Option<Vec<KeyValue>>, IndexFault> {
         let mut values = Vec::with_capacity(self.partition.len() + self.sort.len());
         let mut is_whole = true;
@@ -178,7 +178,7 @@ impl IndexKey {
         Ok(is_whole.then_some(values))
     }
 
-    /// The key of a row: that of the item with this key in its table, and with these [values](Self::values).
+    /// The index row key for the item with this table key and these [values](Self::values).
     ///
     /// # Panics
     /// If there are fewer values than partition attributes.
@@ -208,7 +208,7 @@ impl IndexKey {
         key
     }
 
-    /// The same, where the last value is only the beginning of a string or binary.
+    /// The same, where the last value is a string or binary prefix.
     ///
     /// # Panics
     /// If there is no value of the sort key.
@@ -221,7 +221,7 @@ impl IndexKey {
     }
 }
 
-/// The key of an item's row in a local index; nothing if that is not the key of an item.
+/// The key of an item's local index row; `None` if `table_key` is not an item key.
 pub fn local_key(id: u8, sort: &KeyValue, table_key: &[u8]) -> Option<Vec<u8>> {
     let (collection, table_sort) = split(table_key)?;
     let mut key = [collection, &[id]].concat();
@@ -230,14 +230,14 @@ pub fn local_key(id: u8, sort: &KeyValue, table_key: &[u8]) -> Option<Vec<u8>> {
     Some(key)
 }
 
-/// The key of the item that has this row in a local index; nothing if that is not the key of such a row.
+/// The item key of a local index row; `None` if `row` is no such key.
 pub fn item_of_local(row: &[u8]) -> Option<Vec<u8>> {
     let (collection, sorts) = split(row)?;
     Some([collection, &[INDEX_TABLE], skip_value(sorts)?].concat())
 }
 
-/// What a local index has in place of a key, or of its beginning, that was made as if the index were a table with its sort
-/// key ([`crate::key::encode_key`] and its like).
+/// Converts a key or prefix, encoded as if the local index were a table ([`crate::key::encode_key`] and similar), into
+/// that index's key space.
 pub fn in_local_index(id: u8, mut key: Vec<u8>) -> Vec<u8> {
     let at = collection_of(&key).map(<[u8]>::len);
     if let Some(index) = at.and_then(|at| key.get_mut(at)) {
@@ -246,8 +246,8 @@ pub fn in_local_index(id: u8, mut key: Vec<u8>) -> Vec<u8> {
     key
 }
 
-/// The values in the key of an index's row, in the order in which they stand there: in a local index the partition key, the
-/// sort key of the index and that of the table; in a global one its own, then the table's. Nothing if it is malformed.
+/// The values in an index row's key, in order. Local: partition key, index sort key, table sort key. Global: the index
+/// key, then the table key. `None` if malformed.
 pub fn row_values(key: &[u8]) -> Option<Vec<KeyValue>> {
     let (mut rest, mut values) = (key.get(8..)?, Vec::new());
     while let Some((&first, behind)) = rest.split_first() {
@@ -269,7 +269,7 @@ fn split(table_key: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((collection, table_key.get(collection.len() + 1..)?))
 }
 
-/// Which attributes an index holds; nothing for all of them. `keys` are those of the index and of its table.
+/// An index's projected attributes; `None` for all. `keys` are those of the index and its table.
 pub fn projected<'a>(
     projection: &'a Projection,
     keys: impl Iterator<Item = &'a str>,

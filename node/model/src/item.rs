@@ -1,19 +1,19 @@
-//! Stored items: a fixed header and the attributes as an archive that is read in place.
+//! Stored items: a fixed header, then the attributes as an rkyv archive that is read in place.
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
 //! | 0 | 2 | format version, 1 |
-//! | 2 | 2 | flags: bit 0 for a row that is no item of a table; all others 0 |
+//! | 2 | 2 | flags: bit 0 for a row that is not a table item; all others 0 |
 //! | 4 | 4 | item size by DynamoDB's rules |
 //! | 8 | 8 | write timestamp |
 //! | 16 | 8 | slot |
 //! | 24 | 8 | reserved, 0 |
 //! | 32 | … | rkyv archive of the attributes, its root at the end |
 //!
-//! All integers are little-endian. The client encodes the item once and leaves timestamp and slot zero;
-//! the partition that orders the write stamps them. From then on the bytes never change.
+//! All integers are little-endian. The client encodes the item once and leaves timestamp and slot zero; the partition
+//! that orders the write stamps them. The bytes never change after that.
 //!
-//! Rows that a partition keeps beside its items ([`crate::aside`]) have the same header. What follows it is their own.
+//! System rows ([`crate::aside`]) have the same header and their own body format.
 
 use crate::ids::Slot;
 use crate::limits;
@@ -29,9 +29,9 @@ use rkyv::{Archive, Serialize};
 /// Bytes of the header of a stored item.
 pub const HEADER_BYTES: usize = 32;
 const VERSION: u16 = 1;
-/// Flag of what is stored like an item and is none.
+/// Flag for rows that are not table items.
 const FLAG_ASIDE: u8 = 1;
-/// Room for what the archive adds to an attribute's name and value, if the value does not nest.
+/// Encoding overhead reserved per non-nested attribute.
 const ATTRIBUTE_ROOM_BYTES: usize = 40;
 
 /// How deep the archive of an item may nest: two sub-objects a level, and the root.
@@ -44,7 +44,7 @@ pub struct StoredHeader {
     pub item_bytes: u32,
     /// When the write was ordered.
     pub timestamp: Timestamp,
-    /// Where the write stands in its partition's log.
+    /// The write's slot in its partition's log.
     pub slot: Slot,
 }
 
@@ -113,7 +113,7 @@ pub fn stored_item_bytes(stored: &[u8]) -> u64 {
     }
 }
 
-/// How much of an item an answer should contain.
+/// How much of an item a response should contain.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq))]
 #[repr(u8)]
@@ -144,7 +144,7 @@ impl From<ArchivedWanted> for Wanted {
     }
 }
 
-/// Stands for a stored item of which only the size is wanted: a header, from which [`stored_item_bytes`] reads it.
+/// A header-only stand-in for an item whose size alone was requested. [`stored_item_bytes`] reads it.
 pub fn outline(item_bytes: u32) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     header[0..2].copy_from_slice(&VERSION.to_le_bytes());
@@ -152,7 +152,7 @@ pub fn outline(item_bytes: u32) -> [u8; HEADER_BYTES] {
     header
 }
 
-/// Marks an encoded item as a row that is no item of its table.
+/// Flags an encoded row as not being a table item.
 pub fn set_aside(image: &mut [u8]) {
     image[2] |= FLAG_ASIDE;
 }
@@ -163,7 +163,7 @@ pub fn is_aside(image: &[u8]) -> bool {
     image.len() >= HEADER_BYTES && image[..2] == version && image[2] & FLAG_ASIDE != 0
 }
 
-/// The image of a row that is no item and does not count as data.
+/// The image of a system row, which does not count as data.
 pub fn aside_image(body: &[u8]) -> Vec<u8> {
     let mut image = [&outline(0)[..], body].concat();
     set_aside(&mut image);
@@ -185,7 +185,7 @@ pub struct ItemView<'a> {
 }
 
 impl<'a> ItemView<'a> {
-    /// Checks structure, order and numbers of bytes from outside and measures them.
+    /// Validates the structure, ordering and numbers of untrusted bytes, and computes the item size.
     ///
     /// # Errors
     /// Anything that [`encode_item`] would not have produced, and items over the limit.
@@ -234,7 +234,7 @@ impl<'a> ItemView<'a> {
         Some(&self.attributes[at])
     }
 
-    /// The attributes as values of their own, off the read path.
+    /// An owned copy of the attributes; not for the read path.
     pub fn to_attributes(&self) -> Attributes {
         self.attributes.iter().map(|a| (a.name.as_str(), a.value.to_value())).collect()
     }

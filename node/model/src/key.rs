@@ -25,7 +25,7 @@ const ESCAPED: u8 = 0x00;
 const ESCAPE_MARK: u8 = 0xFF;
 const TERMINATOR: [u8; 2] = [0x00, 0x01];
 
-/// Room for what an encoded key has besides the partition key's value, a short sort key included.
+/// Capacity reserved besides the partition key value, including a short sort key.
 const KEY_ROOM_BYTES: usize = 48;
 
 /// The type of a key attribute.
@@ -161,7 +161,7 @@ pub enum KeyValue {
 }
 
 impl KeyValue {
-    /// The key value of an attribute of the wanted type; nothing if it is of another.
+    /// Converts an attribute of the expected type; `None` for any other type.
     pub fn from_attribute(value: &AttributeValue, wanted: KeyType) -> Option<KeyValue> {
         match (value, wanted) {
             (AttributeValue::S(text), KeyType::S) => Some(KeyValue::S(text.clone())),
@@ -221,10 +221,10 @@ impl KeyValue {
         }
     }
 
-    /// The beginning of a string or binary whose end is missing.
+    /// Decodes a truncated string or binary.
     fn decode_cut(bytes: &[u8]) -> Option<KeyValue> {
         let (&tag, rest) = bytes.split_first()?;
-        // The mark behind an escaped byte may be missing too.
+        // The second byte of an escape may be missing too.
         let ended = [rest.strip_suffix(&[ESCAPED]).unwrap_or(rest), &TERMINATOR].concat();
         let (raw, _) = decode_bytes(&ended)?;
         match tag {
@@ -266,7 +266,7 @@ fn decode_bytes(bytes: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     }
 }
 
-/// What follows behind the encoded value with which these bytes begin; nothing if they hold no whole one.
+/// The bytes after the first encoded value; `None` if it is incomplete.
 pub(crate) fn skip_value(bytes: &[u8]) -> Option<&[u8]> {
     let (&tag, rest) = bytes.split_first()?;
     if tag == b'N' {
@@ -286,7 +286,7 @@ pub fn encode_key(partition: &KeyValue, sort: Option<&KeyValue>) -> Vec<u8> {
     key
 }
 
-/// The encoded key of an item with these attributes; nothing if a key attribute is absent or of another type.
+/// The item's encoded key; `None` if a key attribute is absent or has the wrong type.
 pub fn encode_item_key(schema: &KeySchema, attributes: &Attributes) -> Option<Vec<u8>> {
     let value = |of: &KeyAttribute| KeyValue::from_attribute(attributes.get(&of.name)?, of.key_type);
     let partition = value(&schema.partition)?;
@@ -314,7 +314,7 @@ pub fn sort_prefix(partition: &KeyValue, start: &KeyValue) -> Vec<u8> {
     key
 }
 
-/// The least byte string greater than every one that begins with `prefix`; nothing if there is none.
+/// The smallest byte string greater than all that begin with `prefix`, if any.
 pub fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|&byte| byte != 0xFF)?;
     let mut next = prefix[..=last].to_vec();
@@ -322,7 +322,7 @@ pub fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(next)
 }
 
-/// The partition and sort key of an encoded key; nothing if it is malformed.
+/// Decodes the partition and sort key; `None` if malformed.
 pub fn decode_key(key: &[u8]) -> Option<(KeyValue, Option<KeyValue>)> {
     let (partition, rest) = KeyValue::decode(key.get(8..)?)?;
     let hash = u64::from_be_bytes(key[..8].try_into().expect("eight bytes"));
@@ -338,15 +338,15 @@ pub fn decode_key(key: &[u8]) -> Option<(KeyValue, Option<KeyValue>)> {
     rest.is_empty().then_some((partition, Some(sort)))
 }
 
-/// The partition and sort key, as far as the beginning of an encoded key tells them: the last of them may be cut. Nothing
-/// if it tells nothing. What it says is for people, and is not checked.
+/// Decodes as much as possible of a key prefix; the last value may be truncated. `None` if nothing can be decoded.
+/// Unvalidated, for display only.
 pub fn decode_beginning(key: &[u8]) -> Option<(KeyValue, Option<KeyValue>)> {
     let known = |bytes| match KeyValue::decode(bytes) {
         Some((value, rest)) => Some((value, rest)),
         None => KeyValue::decode_cut(bytes).map(|value| (value, &[] as &[u8])),
     };
     let (partition, rest) = known(key.get(8..)?)?;
-    // Behind the partition key stands the index id.
+    // The index id follows the partition key.
     let sort = rest.get(1..).and_then(known).map(|(sort, _)| sort);
     Some((partition, sort))
 }

@@ -29,15 +29,15 @@ pub const TAGS_MAX: usize = 50;
 pub const TAG_KEY_CHARACTERS_MAX: usize = 128;
 /// Characters of a tag's value, at most.
 pub const TAG_VALUE_CHARACTERS_MAX: usize = 256;
-/// Most data that one page of Query or Scan reads, before any filter.
+/// Maximum data read per Query or Scan page, before any filter.
 pub const PAGE_BYTES_MAX: usize = 1024 * 1024;
-/// Most writes in one BatchWriteItem.
+/// Maximum writes per BatchWriteItem.
 pub const BATCH_WRITE_ITEMS_MAX: usize = 25;
-/// Most segments of a parallel scan.
+/// Maximum segments of a parallel scan.
 pub const SCAN_SEGMENTS_MAX: u32 = 1_000_000;
-/// Most keys in one BatchGetItem.
+/// Maximum keys per BatchGetItem.
 pub const BATCH_GET_KEYS_MAX: usize = 100;
-/// Most data in the answer of one BatchGetItem, by item sizes.
+/// Maximum total item size in a BatchGetItem response.
 pub const BATCH_GET_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Largest HTTP request body, and largest sum of a batch.
 pub const REQUEST_BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -46,7 +46,7 @@ pub const EXPRESSION_BYTES_MAX: usize = 4096;
 /// Bytes of all values that the expressions of one request refer to.
 pub const EXPRESSION_VALUES_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// Local secondary indexes of one table. Their ids stand in keys.
+/// Local secondary indexes per table. Their ids are encoded in keys.
 pub const LOCAL_INDEXES_MAX: usize = 5;
 /// Global secondary indexes of one table.
 pub const GLOBAL_INDEXES_MAX: usize = 20;
@@ -54,7 +54,7 @@ pub const GLOBAL_INDEXES_MAX: usize = 20;
 pub const INDEX_KEY_ATTRIBUTES_MAX: usize = 4;
 /// Attributes that all indexes of a table together name in their projections.
 pub const PROJECTED_ATTRIBUTES_MAX: usize = 100;
-/// Most data with one partition key, if the table has local indexes: items and their rows in these indexes.
+/// Maximum item collection size in a table with local indexes, including index rows.
 pub const COLLECTION_BYTES_MAX: u64 = 10 * 1024 * 1024 * 1024;
 /// Items of one transaction.
 pub const TRANSACTION_ITEMS_MAX: usize = 100;
@@ -62,11 +62,11 @@ pub const TRANSACTION_ITEMS_MAX: usize = 100;
 pub const TRANSACTION_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Data of the actions that one partition gets in one message.
 pub const TRANSACTION_ALONE_BYTES_MAX: usize = 1024 * 1024;
-/// For how long a stream keeps its records, in milliseconds.
+/// Stream record retention, in milliseconds.
 pub const STREAM_KEPT_MS: u64 = 24 * 3600 * 1000;
-/// For how long the name of a transaction is known, in milliseconds.
+/// Retention of a transaction's idempotency token, in milliseconds.
 pub const TOKENS_KEPT_MS: u64 = 10 * 60 * 1000;
-/// What partitions are told of their table, at most.
+/// Maximum encoded size of a table's features.
 pub const DUTIES_BYTES_MAX: usize = 128 * 1024;
 
 /// Largest encoded key of an item: hash, two type tags, every byte of both keys escaped, two terminators, index id.
@@ -76,13 +76,13 @@ pub const ITEM_KEY_BYTES_MAX: usize =
 /// key in the table without hash and index id.
 pub const INDEX_KEY_BYTES_MAX: usize =
     ITEM_KEY_BYTES_MAX - 6 + 2 * 3 * INDEX_KEY_ATTRIBUTES_MAX + (ITEM_KEY_BYTES_MAX - 8 - 1);
-/// Largest encoded key of anything in a partition. Rows beside items have the longest ones (`aside`).
+/// Largest encoded key in a partition. System rows have the longest (`aside`).
 pub const ENCODED_KEY_BYTES_MAX: usize = 12_416;
 /// Largest stored item: header and archive. The worst case, a list of empty strings, takes nine bytes of archive for
 /// each byte of the item; `item::tests` builds it.
 pub const STORED_ITEM_BYTES_MAX: usize = 10 * ITEM_BYTES_MAX;
 
-/// What a row beside an item has in its key behind that of the item: a mark, its kind, and a token.
+/// What a system row appends to its item's key: marker, kind and token.
 const BEHIND_ITEM_BYTES_MAX: usize = 4 + size_of::<u128>();
 
 const _: () = assert!(INDEX_KEY_BYTES_MAX == 12_327, "partitions hold such keys");

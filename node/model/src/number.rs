@@ -21,14 +21,14 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
-/// Most significant digits of a number.
+/// Maximum number of significant digits.
 pub const DIGITS_MAX: usize = 38;
 /// Exponent of the first digit of the smallest magnitude.
 pub const EXPONENT_MIN: i32 = -130;
 /// Exponent of the first digit of the greatest magnitude.
 pub const EXPONENT_MAX: i32 = 125;
 
-/// Most bytes that a number counts in the size of an item.
+/// A number's maximum contribution to item size.
 const SIZE_BYTES_MAX: usize = 21;
 
 const _: () =
@@ -107,7 +107,7 @@ impl Number {
         Ok(Number { coefficient, exponent, negative })
     }
 
-    /// The number that an archive holds, checked: an archive from outside may hold any bits.
+    /// Decodes and validates a number: untrusted input may hold any bits.
     pub fn from_archived(archived: &ArchivedNumber) -> Option<Number> {
         let number = Number {
             coefficient: archived.coefficient.into(),
@@ -167,7 +167,7 @@ impl Number {
         }
     }
 
-    /// Reads an encoding from the front of `bytes` and yields the rest, or nothing if the encoding is invalid.
+    /// Decodes a number from the front of `bytes` and returns it with the rest; `None` if invalid.
     pub fn decode_key(bytes: &[u8]) -> Option<(Number, &[u8])> {
         let (&sign, rest) = bytes.split_first()?;
         let mask = match sign {

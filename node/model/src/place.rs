@@ -1,10 +1,10 @@
-//! Who is where: the cores of a cluster, the members of groups that live on them, and how their nodes are.
+//! Shard addresses, replica descriptors and node states.
 
 use crate::ids::{MemberId, NodeId, ShardId};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::fmt;
 
-/// A core of the cluster, by the shard that runs on it.
+/// A shard address: one core of the cluster.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
     /// The node.
@@ -43,14 +43,14 @@ impl From<&ArchivedMemberKind> for MemberKind {
     }
 }
 
-/// A member of a partition's group, and where it lives.
+/// A replica descriptor: a group member, its kind and its shard.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Seat {
     /// Which member.
     pub member: MemberId,
-    /// What it keeps.
+    /// Its kind.
     pub kind: MemberKind,
-    /// Its core.
+    /// Its shard.
     pub place: Place,
 }
 
@@ -64,26 +64,26 @@ impl From<&ArchivedSeat> for Seat {
     }
 }
 
-/// Where a node is in its life.
+/// A node's lifecycle state.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum NodeLife {
-    /// On record, but it has not reported yet. Nothing is placed on it.
+    /// Registered, but has not reported yet. Receives no replicas.
     Joining,
-    /// It reports, and takes copies.
+    /// Reporting and accepting replicas.
     #[default]
     Up,
-    /// It has been silent for a moment. Nothing new is placed on it, and nothing leaves it.
+    /// Briefly unreachable. Replicas move neither to it nor from it.
     Suspect,
-    /// It has been silent for long. Its copies are replaced if it does not come back.
+    /// Unreachable for longer. Its replicas are replaced unless it returns.
     Down,
-    /// It works, but its copies are moved to other nodes so that it can be switched off.
+    /// Running while its replicas move away, so that it can be shut down.
     Draining,
-    /// It was removed and never comes back. What was on it is replaced.
+    /// Permanently removed. Its replicas are replaced.
     Gone,
 }
 
 impl NodeLife {
-    /// Every life, in order.
+    /// All states, in order.
     pub const ALL: [NodeLife; 6] = [
         NodeLife::Joining,
         NodeLife::Up,
@@ -93,7 +93,7 @@ impl NodeLife {
         NodeLife::Gone,
     ];
 
-    /// Its name in the catalogue and in what people read.
+    /// Its name in the catalogue and in output.
     pub fn name(self) -> &'static str {
         match self {
             NodeLife::Joining => "joining",
@@ -105,7 +105,7 @@ impl NodeLife {
         }
     }
 
-    /// The life of this name.
+    /// Parses a state name.
     pub fn from_name(name: &str) -> Option<NodeLife> {
         NodeLife::ALL.into_iter().find(|life| life.name() == name)
     }

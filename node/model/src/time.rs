@@ -14,7 +14,7 @@ impl From<&ArchivedTimestamp> for Timestamp {
     }
 }
 
-/// Yields timestamps that follow the wall clock and never repeat or go back, whatever the wall clock does.
+/// Returns timestamps that follow the wall clock and never repeat or go back, whatever the wall clock does.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HybridClock {
     last: Timestamp,
@@ -26,7 +26,7 @@ impl HybridClock {
         HybridClock { last }
     }
 
-    /// Takes note of a timestamp made elsewhere, so that the next one is greater.
+    /// Observes a remote timestamp, so that the next one is greater.
     pub fn observe(&mut self, seen: Timestamp) {
         self.last = self.last.max(seen);
     }
@@ -39,8 +39,8 @@ impl HybridClock {
     }
 }
 
-/// The time that passes in a log, measured by the timestamps of its entries, so it is the same on every replica. A step
-/// from one entry to the next counts for a few seconds at most. So nothing grows old because a wall clock jumps ahead.
+/// Elapsed time derived from entry timestamps, so it is the same on every replica. Each step is capped at a few
+/// seconds, so a forward clock jump expires nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogTime {
     /// The greatest timestamp so far.
@@ -50,10 +50,10 @@ pub struct LogTime {
 }
 
 impl LogTime {
-    /// Most that one step counts for, in nanoseconds.
+    /// The cap on one step, in nanoseconds.
     pub const STEP_NS_MAX: u64 = 5_000_000_000;
 
-    /// Goes on to an entry of this timestamp; returns the nanoseconds that have passed.
+    /// Advances to an entry's timestamp and returns the elapsed nanoseconds.
     pub fn advance(&mut self, to: Timestamp) -> u64 {
         let step_ns = to.0.saturating_sub(self.last.0);
         if self.last != Timestamp::default() {
@@ -64,7 +64,7 @@ impl LogTime {
     }
 }
 
-/// A time in milliseconds since the Unix epoch as texts have it, such as `2026-01-02T03:04:05.678Z`.
+/// Formats Unix milliseconds like `2026-01-02T03:04:05.678Z`.
 pub fn time_text(ms: u64) -> String {
     let (days, ms) = (ms / 86_400_000, ms % 86_400_000);
     let (year, month, day) = date_of(days);

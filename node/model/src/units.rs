@@ -1,9 +1,8 @@
-//! Capacity units, by which throughput is promised, charged and limited.
+//! Capacity units, in which throughput is provisioned, charged and limited.
 //!
-//! Source: "DynamoDB read and write operations" in its developer guide. A read costs a unit for each 4 KiB of the item,
-//! half of that if it may be outdated; a write costs a unit for each KiB of the larger one of the old and the new item,
-//! and so does a write whose condition does not hold. Nothing is free: an item that is not there costs as much as the
-//! smallest one.
+//! Source: "DynamoDB read and write operations" in its developer guide. A read costs one unit per 4 KiB, or half if
+//! eventually consistent. A write costs one unit per KiB of the larger of the old and new item, even if its condition
+//! fails. A missing item costs as much as the smallest one.
 
 use rkyv::{Archive, Serialize};
 use std::ops::{Add, AddAssign, Neg, Sub, SubAssign};
@@ -13,8 +12,8 @@ pub const READ_UNIT_BYTES: u64 = 4096;
 /// Bytes that one write unit pays for.
 pub const WRITE_UNIT_BYTES: u64 = 1024;
 
-/// A number of capacity units, in millionths: so a rate in whole units a second, times microseconds, is exact. It may be
-/// negative, because some requests are charged only after they were carried out. At its limits it stays where it is.
+/// Capacity units in millionths, so that whole units per second times microseconds is exact. May be negative, because
+/// some requests are charged after execution. Arithmetic saturates.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Units(pub i64);
 
@@ -23,7 +22,7 @@ impl Units {
     pub const ZERO: Units = Units(0);
     /// One unit.
     pub const ONE: Units = Units(1_000_000);
-    /// More than anybody uses.
+    /// Effectively unlimited.
     pub const MAX: Units = Units(i64::MAX);
 
     /// This many whole units.
@@ -31,7 +30,7 @@ impl Units {
         Units(i64::try_from(units).unwrap_or(i64::MAX).saturating_mul(Units::ONE.0))
     }
 
-    /// What comes in `span_us` microseconds at a rate of `self` a second.
+    /// The units accrued in `span_us` microseconds at `self` per second.
     pub fn in_span(self, span_us: u64) -> Units {
         let quick = i64::try_from(span_us).ok().and_then(|span_us| self.0.checked_mul(span_us));
         if let Some(product) = quick {
@@ -41,7 +40,7 @@ impl Units {
         Units(i64::try_from(i128::from(self.0) * i128::from(span_us) / 1_000_000).unwrap_or(most))
     }
 
-    /// As a fraction, for people and for metrics.
+    /// As a float, for display and metrics.
     pub fn as_f64(self) -> f64 {
         self.0 as f64 / Units::ONE.0 as f64
     }

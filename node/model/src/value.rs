@@ -146,7 +146,7 @@ impl AttributeValue {
         }
     }
 
-    /// How two strings, numbers or binaries compare; nothing for values of other or of different types.
+    /// Compares two strings, numbers or binaries; `None` for other or mismatched types.
     pub fn order(&self, other: &AttributeValue) -> Option<Ordering> {
         match (self, other) {
             (AttributeValue::S(one), AttributeValue::S(two)) => Some(one.cmp(two)),
@@ -192,10 +192,9 @@ impl AttributeValue {
     }
 }
 
-/// Checks archives from outside beyond rkyv's own checks, and measures them on the way.
+/// Validation of untrusted values beyond rkyv's own, which also computes their size.
 impl ArchivedAttributeValue {
-    /// Size by DynamoDB's rules, or nothing if a name or set is out of order, a set is empty, or a
-    /// number is not normal.
+    /// Size by DynamoDB's rules; `None` if names or sets are unsorted, a set is empty, or a number is not normalised.
     pub fn checked_size_bytes(&self) -> Option<usize> {
         match self {
             ArchivedAttributeValue::S(text) => Some(text.len()),
@@ -225,7 +224,7 @@ impl ArchivedAttributeValue {
         }
     }
 
-    /// The value itself, off the read path.
+    /// An owned copy; not for the read path.
     pub fn to_value(&self) -> AttributeValue {
         let infallible: Result<_, rkyv::rancor::Panic> = rkyv::api::deserialize_using(self, &mut ());
         match infallible {
@@ -234,7 +233,7 @@ impl ArchivedAttributeValue {
     }
 }
 
-/// Size of archived attributes by DynamoDB's rules, or nothing if one is malformed or out of order.
+/// Size of archived attributes by DynamoDB's rules, or `None` if one is malformed or out of order.
 pub(crate) fn checked_attributes_bytes(attributes: &[ArchivedAttribute]) -> Option<usize> {
     if !attributes.is_sorted_by(|a, b| a.name.as_str() < b.name.as_str()) {
         return None;

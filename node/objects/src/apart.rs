@@ -1,4 +1,4 @@
-//! A thread with tokio, beside the cores.
+//! A tokio thread, separate from the cores.
 
 use evenkeel_host::Runtime;
 use std::io;
@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::task::LocalSet;
 
-/// By how much such a thread gives way to others.
+/// The thread's nice increment.
 const NICENESS: i32 = 10;
 
 /// Tasks, clocks and random numbers of a thread with tokio.
@@ -15,10 +15,10 @@ pub struct TokioRuntime {
     origin: Instant,
 }
 
-/// Runs a future on a thread of its own, at low priority; the thread ends with it. `work` gets what its tasks run on.
+/// Runs a future to completion on a dedicated low-priority thread. `work` receives the runtime.
 ///
 /// # Errors
-/// The system gives no thread, or nothing to wait with.
+/// If the thread or its runtime cannot be created.
 pub fn apart<T, Run>(
     name: String,
     work: impl FnOnce(TokioRuntime) -> Run + Send + 'static,
@@ -29,7 +29,7 @@ where
 {
     let reactor = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name(name).spawn(move || {
-        // Without this it does the same, and takes more of the cores.
+        // Best effort: on failure the thread only competes more with the cores.
         let _ = rustix::process::nice(NICENESS);
         let runtime = TokioRuntime { origin: Instant::now() };
         LocalSet::new().block_on(&reactor, async move { work(runtime).await })

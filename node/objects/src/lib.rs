@@ -1,6 +1,7 @@
-//! Object stores behind one trait ([`evenkeel_host::Objects`]): S3 and what speaks like it, Azure, Google and directories.
+//! Object stores behind one trait ([`evenkeel_host::Objects`]): S3 and compatible stores, Azure, Google and
+//! directories.
 //!
-//! They need tokio, and cores have none. [`apart()`] gives them a thread of their own.
+//! They need tokio, which cores do not run, so [`apart()`] gives them a dedicated thread.
 //!
 //! This crate does not know what is stored.
 

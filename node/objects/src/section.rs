@@ -1,4 +1,4 @@
-//! What a configuration file says of an object store.
+//! The configuration section of an object store.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ pub struct StoreSection {
     /// Options of the store, as `name=value`.
     #[serde(default)]
     pub options: Vec<String>,
-    /// Whether the machine may be asked for credentials, as clouds offer it.
+    /// Whether credentials may be fetched from the cloud's instance metadata service.
     #[serde(default)]
     pub instance_credentials: bool,
 }

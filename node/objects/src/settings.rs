@@ -1,7 +1,7 @@
-//! What the client of a store is told, and whether that says who asks.
+//! Object store client settings and the check for credentials.
 //!
-//! A client that does not know who asks would look for credentials at an address that clouds give their machines. So it is
-//! not made then, unless the configuration allows that.
+//! A client without credentials would query the cloud's instance metadata service, so none is created unless the
+//! configuration allows that.
 
 use crate::StoreSection;
 use std::str::FromStr;
@@ -9,21 +9,21 @@ use std::str::FromStr;
 /// Default timeouts for a connection and for a response.
 const TIMES: [&str; 2] = ["connect_timeout=5 seconds", "timeout=30 seconds"];
 
-/// What is peculiar to a cloud. Settings have the names that `object_store` gives them.
+/// Provider-specific settings, named as in `object_store`.
 pub struct Cloud {
-    /// What its client is always told.
+    /// Settings that always apply.
     pub always: &'static [&'static str],
-    /// Variables of the environment with credentials, as the cloud's own tools read them.
+    /// Credential environment variables, as the provider's own tools read them.
     pub variables: &'static [&'static str],
-    /// Variables that say where the machine is asked for credentials.
+    /// Environment variables that locate instance credentials.
     pub machine: &'static [&'static str],
-    /// The setting that says where the store is.
+    /// The name of the endpoint setting.
     pub endpoint: &'static str,
-    /// Settings that together say who asks, or that nobody wants to know.
+    /// Sets of settings that each provide credentials or select anonymous access.
     pub identities: &'static [&'static [&'static str]],
 }
 
-/// Amazon's S3, and what speaks like it.
+/// Amazon S3 and compatible stores.
 pub const S3: Cloud = Cloud {
     // The bodies have checksums of their own.
     always: &["unsigned_payload=true"],
@@ -89,20 +89,20 @@ pub const GOOGLE: Cloud = Cloud {
     ],
 };
 
-/// A setting of this name makes Azure's client ask where it says, whatever else it is told.
+/// This setting forces Azure's credential source, overriding all others.
 const CREDENTIAL_TYPE: &str = "azure_credential_type";
 
-/// Why a client cannot be made.
+/// Why a client cannot be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unsettled {
-    /// Nothing says who asks.
+    /// No credentials were given.
     NoCredentials,
-    /// An option makes no sense.
+    /// An option is invalid.
     Option(String),
 }
 
-/// What the client of a store is told, in this order: later settings count. The environment is read only if the options of
-/// the configuration do not say who asks, so the credentials of two never mix.
+/// The client's settings; later ones override earlier ones. The environment is read only if the options have no
+/// credentials, so credentials from the two never mix.
 ///
 /// # Errors
 /// See [`Unsettled`].
@@ -129,7 +129,7 @@ pub fn settings<Key: FromStr + AsRef<str>>(
         return Err(Unsettled::NoCredentials);
     }
     if value(&settings, cloud.endpoint).is_some_and(|endpoint| endpoint.starts_with("http://")) {
-        // A machine without certificates of authorities could not make a client otherwise.
+        // Otherwise client creation fails on a machine without CA certificates.
         settings.push(setting("disable_system_certificates=true")?);
         settings.push(setting("allow_http=true")?);
     }
@@ -145,7 +145,7 @@ fn setting<Key: FromStr>(option: &str) -> Result<(Key, String), Unsettled> {
     Ok((key, value.trim().to_owned()))
 }
 
-/// What a setting was set to last.
+/// A setting's last value.
 pub fn value<'a, Key: AsRef<str>>(settings: &'a [(Key, String)], name: &str) -> Option<&'a str> {
     let mut latest = settings.iter().rev();
     latest.find(|(key, _)| key.as_ref() == name).map(|(_, value)| value.as_str())
@@ -180,7 +180,7 @@ mod tests {
         StoreSection { url: "s3://bucket".to_owned(), options, instance_credentials: false }
     }
 
-    /// Whether these options, or these variables of the environment, say who asks.
+    /// Whether these options or environment variables provide credentials.
     fn is_settled(scheme: &str, options: &[&str], variables: &[&str]) -> bool {
         let environment = |name: &str| variables.contains(&name).then(|| "x".to_owned());
         let section = section(options);

@@ -1,4 +1,4 @@
-//! An object store of a configuration.
+//! A configured object store.
 
 use crate::directory::Directory;
 use crate::remote::Remote;
@@ -31,7 +31,7 @@ const RETRY: RetryConfig = RetryConfig {
 /// Why an object store cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// Nobody said who asks. The machine is not asked for credentials unless that is allowed.
+    /// No credentials were given, and instance credentials are not allowed.
     #[error(
         "there are no credentials for {url}: give them as options or in the environment, or set instance_credentials"
     )]
@@ -39,7 +39,7 @@ pub enum StoreError {
         /// The store.
         url: String,
     },
-    /// The URL or an option makes no sense.
+    /// The URL or an option is invalid.
     #[error("the object store {url} cannot be used: {reason}")]
     Invalid {
         /// The store.
@@ -58,11 +58,11 @@ enum Client {
     Directory(Arc<Directory>),
 }
 
-/// An object store. A clone is another handle of it.
+/// An object store handle. Clones share the store.
 #[derive(Clone)]
 pub struct Store {
     client: Client,
-    /// What the names of all its objects begin with there; it is empty or ends with `/`.
+    /// The prefix of all object names; empty or ending with `/`.
     prefix: Arc<str>,
     marker: Option<Arc<Marker>>,
 }
@@ -121,8 +121,7 @@ impl Store {
         Ok(Store { client: Client::Remote(Arc::new(remote)), prefix: prefix.into(), marker: None })
     }
 
-    /// A store in a directory, which is made if need be, for what a process needs while it runs: if the power fails, objects
-    /// may be lost.
+    /// A scratch store in a directory, created if missing. Objects may be lost on power failure.
     ///
     /// # Errors
     /// See [`StoreError`].
@@ -137,7 +136,7 @@ impl Store {
         Store { marker: Some(marker), ..self }
     }
 
-    /// Some bytes of an object that may be too long to be read at once.
+    /// Reads a byte range of an object.
     ///
     /// # Errors
     /// Those of [`Objects::get`].
@@ -276,7 +275,7 @@ mod tests {
         with_directory(async |store, path| {
             let (old, new) = (Bytes::from_static(b"old"), Bytes::from(vec![7; 1 << 20]));
             store.put("a/b", old.clone()).await.unwrap();
-            // What is left when a process ends in the middle.
+            // The leftover of an interrupted upload.
             std::fs::write(path.join("a/b#1"), b"ne").unwrap();
             std::fs::write(path.join("a/c#1"), b"ne").unwrap();
             assert_eq!(names(store.list("", "").await.unwrap()).0, ["a/b"]);
@@ -336,7 +335,7 @@ mod tests {
         let open = |url: &str, options: &[&str]| Store::open(&section(url, options), |_| None).map(drop);
         let (url, own) = ("s3://bucket/some/prefix", ["access_key_id=a", "secret_access_key=b"]);
         assert_eq!(open(url, &[]), Err(StoreError::NoCredentials { url: url.to_owned() }));
-        // It has nobody to speak to, and does not try.
+        // There is no server, and opening sends no request.
         let [id, secret] = own;
         assert_eq!(open(url, &[id, secret, "endpoint=http://127.0.0.1:1"]), Ok(()));
         for (url, reason) in [

@@ -1,7 +1,7 @@
-//! The feed of a partition: its changes in order, with a head that says who has which.
+//! A partition's feed: its changes in order, and a head row with each consumer's cursor.
 //!
-//! Both are rows in its margin, so they have the same fate as its items. The head is changed by one at a time, who holds
-//! its latch, always before those of items.
+//! Both are system rows, so they are stored and replicated like items. Updating the head requires its latch, which is
+//! always acquired before item latches.
 
 pub(crate) mod backfill;
 pub(crate) mod cursors;
@@ -34,20 +34,20 @@ use std::rc::Rc;
 /// Changes in order.
 #[derive(Clone, Debug, Default)]
 pub struct ChangePage {
-    /// Their turns and images.
+    /// Their feed positions and images.
     pub rows: Vec<(Turn, Image)>,
-    /// There are no others up to this slot: the last one of the page or, if nothing follows that, the one applied last.
+    /// The page is complete up to this slot: its last change or, at the end of the feed, the applied slot.
     pub applied: Slot,
 }
 
-/// What a leader says of its feed.
+/// A leader's report on its feed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeedReport {
     /// The feed.
     pub feed: u64,
     /// The slot of its last change.
     pub end: Slot,
-    /// For each global index what it has, and whether it has the items that were there before.
+    /// Each global index's cursor, and whether its backfill is complete.
     pub sent: Vec<(TableId, Slot, bool)>,
     /// The shards of the stream.
     pub shards: Vec<StreamShard>,
@@ -56,10 +56,10 @@ pub struct FeedReport {
 /// The head of the feed, while a split is proposed.
 #[derive(Default)]
 pub(crate) struct Parting<'a> {
-    /// Nobody else changes the head meanwhile.
+    /// Blocks other updates of the head.
     _latch: Option<Latch<'a>>,
     head: Option<Head>,
-    /// Whether there may be something that is due one day.
+    /// Whether there may be rows with an expiry time.
     has_due: bool,
 }
 
@@ -69,12 +69,12 @@ component! {
 }
 
 impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
-    /// Has all copies act by a table's row, as `model::encode_item` made it without tags, unless they know it or a newer
-    /// one. Chosen when it returns.
+    /// Replicates a table row, encoded by `model::encode_item` without tags, unless the group has it or a newer one.
+    /// Chosen on return.
     ///
     /// # Errors
-    /// See [`WriteError`]; it may be repeated after any of them. With [`WriteError::Refused`] not all members can follow
-    /// yet, or a prepared transaction has to end first.
+    /// See [`WriteError`]; all are retryable. [`WriteError::Refused`] means that not all members support table features
+    /// yet, or a prepared transaction must end first.
     pub async fn renew_table(self, row: &[u8]) -> Result<(), WriteError> {
         let known = KnownTable::parse(row).map_err(|fault| ItemError::Malformed(fault.0))?;
         self.partition.lead().await?;
@@ -126,7 +126,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         Ok(slot)
     }
 
-    /// Whether the cores of all members can read what this is about, as far as is known here.
+    /// Whether all members' cores are known to support table features.
     pub fn reads_duties(self) -> bool {
         let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
         let reads = |&place: &Place| match place == own {
@@ -136,7 +136,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         self.partition.redirect().members.places.iter().all(reads)
     }
 
-    /// The slot of the last change, as far as this leader knows: there is none behind it.
+    /// An upper bound on the slot of the last change, as known to this leader.
     pub fn feed_end(self) -> Slot {
         self.work.feed_end()
     }
@@ -146,8 +146,8 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         Rc::from(self.partition.margin.key(Aside::Head, &[]))
     }
 
-    /// The head as last proposed; nothing if there is no feed. The first one in a reign waits until everything is applied
-    /// that this leader has adopted.
+    /// The head as last proposed, or `None` without a feed. The first call in a term waits until all adopted entries
+    /// are applied.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -162,7 +162,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         }
         let image = self.partition.newest(&self.head_key()).await?.image;
         self.partition.check_term(reign)?;
-        // Somebody else may have read it before, and changed it.
+        // Another task may have read and changed it meanwhile.
         if let Some(head) = self.work.head() {
             return Ok(head);
         }
@@ -188,7 +188,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         self.partition.life.chosen(proposal).await
     }
 
-    /// Deletes changes, in an entry that the engine takes even when it is full. Chosen when it returns.
+    /// Deletes changes, in an entry that the engine admits even when full. Chosen on return.
     ///
     /// # Errors
     /// See [`WriteError`].
@@ -202,8 +202,8 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         self.partition.life.chosen(proposal).await
     }
 
-    /// Applied changes from a turn on, all of a slot or none. The page ends with the slot that brings it to `rows_max` or to
-    /// `bytes_max` of images.
+    /// Reads applied changes from a feed position, never splitting a slot. The page ends with the slot that reaches
+    /// `rows_max`, or `bytes_max` of images.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -218,7 +218,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         let upper = self.partition.margin.rows(Aside::Change).1;
         let (mut lower, mut bytes) = (self.partition.margin.key(Aside::Change, &from.to_bytes()), 0);
         loop {
-            // One row more tells whether the last slot is whole.
+            // One extra row shows whether the last slot is complete.
             let items_max = rows_max.saturating_add(1);
             let upper = Some(upper.clone());
             let query = RangeQuery { lower, upper, reverse: false, items_max, bytes_max: usize::MAX };
@@ -270,15 +270,15 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         Ok(())
     }
 
-    /// Takes note of what a global index has of the feed, and how many bytes of changes it lacks.
+    /// Records a global index's cursor and its unsent bytes.
     pub fn note_sent(self, index: TableId, upto: Slot, unsent_bytes: u64) {
         self.work.note_sent(index, upto, unsent_bytes);
     }
 
-    /// What this leader says of the feed, from memory; nothing if there is none.
+    /// This leader's in-memory feed report, or `None` without a feed.
     ///
     /// # Errors
-    /// [`ReadError::NotCaughtUp`] before the head is read in this reign, [`ReadError::NotLeader`].
+    /// [`ReadError::NotCaughtUp`] until the head is read in this term, and [`ReadError::NotLeader`].
     pub fn feed_report(self) -> Result<Option<FeedReport>, ReadError> {
         if self.partition.may_read().is_none() {
             return Err(self.partition.redirect().into());
@@ -289,7 +289,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         }
     }
 
-    /// What is kept behind the last entry of the log.
+    /// The feature state as of the last log entry.
     fn kept_in_log(self) -> Kept {
         let (id, mut kept) = (self.id(), self.partition.group.borrow().meta.kept.clone());
         for slot in self.partition.applied().next().0..=self.engine().end(id).slot.0 {
@@ -301,7 +301,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         kept
     }
 
-    /// Reads what the last entry of the log has to say of all this, and keeps others from changing it.
+    /// Reads the feed state that a split entry needs, and blocks changes to it.
     ///
     /// # Errors
     /// See [`WriteError`].
@@ -321,8 +321,8 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         Ok(Parting { _latch: Some(latch), head, has_due })
     }
 
-    /// The rows of the last entry: the halves find theirs in their margins. The group is being changed meanwhile, so nothing
-    /// here may look at it.
+    /// The rows of the split entry, which go into each child's system range. The group is mutably borrowed meanwhile,
+    /// so this must not access it.
     pub(crate) fn last_rows(
         self,
         parting: &Parting<'_>,

@@ -1,4 +1,4 @@
-//! What can go wrong with a partition, and whose fault it was.
+//! Partition errors.
 
 use crate::format::membership::Membership;
 use evenkeel_expression::UpdateError;
@@ -10,10 +10,10 @@ use evenkeel_paxos::MemberId;
 use evenkeel_storage as storage;
 use std::fmt;
 
-/// Where to ask instead.
+/// A redirect to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redirect {
-    /// Who leads, if this member knows.
+    /// The leader, if known.
     pub leader: Option<MemberId>,
     /// The members.
     pub members: Membership,
@@ -28,13 +28,13 @@ impl fmt::Display for Redirect {
     }
 }
 
-/// Why a shard cannot go on. Its owner must end it and start it anew from what is durable.
+/// A fatal shard error. The owner must stop the shard and restart it from durable state.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Stopped {
-    /// The log has stopped.
+    /// The WAL has failed.
     #[error(transparent)]
     Log(#[from] storage::WalFailed),
-    /// The page file has stopped.
+    /// The page file has failed.
     #[error(transparent)]
     Pages(#[from] storage::space::SpaceError),
     /// The disk has lost something that this core acknowledged and promised.
@@ -46,10 +46,10 @@ pub enum Stopped {
     OldCopy {
         /// The node.
         node: NodeId,
-        /// The core that remembers more.
+        /// The core that has seen the lost writes.
         known_to: Place,
     },
-    /// Something that consensus decided to write down could not be written.
+    /// A record required by consensus could not be persisted.
     #[error(
         "partition {partition} cannot persist committed entries: {refused}; free up space and restart the node"
     )]
@@ -61,7 +61,7 @@ pub enum Stopped {
     },
 }
 
-/// Why a write was not carried out.
+/// Why a write failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WriteError {
     /// This partition does not own the key: the client's map is outdated.
@@ -70,18 +70,16 @@ pub enum WriteError {
     /// This member does not lead; nothing was done.
     #[error("this replica is not the leader: {0}")]
     NotLeader(Box<Redirect>),
-    /// Leadership was lost while the write was under way: it may be chosen or not. Ask again, with the same
-    /// token.
+    /// Leadership was lost with the write in flight, so its outcome is unknown. Retry with the same token.
     #[error("the outcome of the write is unknown; retry it")]
     Unknown,
-    /// The write was made, or may have been, but its outcome is forgotten. It is not made again.
+    /// The write may have been applied, but its deduplication record is gone. It is not applied again.
     #[error(
         "the write may already have been applied, but its deduplication record has expired; it was not \
          applied again"
     )]
     Forgotten,
-    /// The token is below the session's lowest unanswered sequence: this is a late duplicate of a write
-    /// whose answer has arrived.
+    /// The token is below the session's lowest unacknowledged sequence: a late duplicate of a completed write.
     #[error("the write is a duplicate of an acknowledged write")]
     Stale,
     /// The key is empty or over the limit.
@@ -90,49 +88,49 @@ pub enum WriteError {
     /// The item is malformed or over the limit.
     #[error(transparent)]
     Item(#[from] ItemError),
-    /// The update cannot be made; nothing was written.
+    /// The update cannot be applied; nothing was written.
     #[error(transparent)]
     Update(#[from] UpdateError),
     /// Nothing was done; the same write may succeed later.
     #[error(transparent)]
     Refused(#[from] storage::Refused),
-    /// Only one copy is up to date, and there is no room left to keep writes for another one. Nothing was done; the
-    /// same write succeeds once there is another copy.
+    /// Only one storage replica is up to date, and the backlog for another is full. Nothing was done; the write can
+    /// succeed once there is another replica.
     #[error(
         "only one replica of the partition is up to date, and its backlog is {used} of {max} bytes; writes \
          resume when a second replica catches up, see `evenkeel status`"
     )]
     LacksCopy {
-        /// Memory of the writes that wait.
+        /// The backlog size in bytes.
         used: u64,
-        /// How much they may take.
+        /// The backlog limit in bytes.
         max: u64,
     },
     /// A replica is catching up from a snapshot, and writes outpace it. Nothing was done; the write may be retried.
     #[error("writes to this partition are throttled while a replica catches up; retry shortly")]
     CatchingUp,
-    /// A change of members or very many writes have to be chosen first, and too few copies have written them down yet.
-    /// Nothing was done; the same write may succeed a moment later.
+    /// A membership change or a large backlog of writes is not yet durable on a quorum. Nothing was done; retry
+    /// shortly.
     #[error("too few replicas of the partition have persisted earlier writes; retry shortly")]
     Unchosen,
-    /// A transaction is under way for the item; nothing was done.
+    /// A transaction has locked the item; nothing was done.
     #[error("a transaction is in progress for the item")]
     Conflict,
-    /// There would be too much data with the partition key; nothing was done.
+    /// The item collection would exceed its limit; nothing was done.
     #[error("an item collection in a table with local indexes is limited to {COLLECTION_BYTES_MAX} bytes")]
     CollectionFull,
-    /// The item cannot stand in an index of its table; nothing was done.
+    /// The item is invalid for an index of its table; nothing was done.
     #[error("{0}")]
     IndexKey(Box<IndexFault>),
-    /// The index of this name lacks too many changes; nothing was done. The same write succeeds once it has caught up.
+    /// The named index lags too far; nothing was done. The write can succeed once it has caught up.
     #[error(
         "index {0} lags too far behind this partition; reduce the write rate or raise the index's throughput"
     )]
     Behind(String),
-    /// The partition belongs to an index, whose rows only follow those of its table.
+    /// The partition belongs to an index, which only its base table writes.
     #[error("an index cannot be written directly; write to its table")]
     NotForClients,
-    /// The log has stopped: whether the write is durable is unknown.
+    /// The WAL has failed, so the write's durability is unknown.
     #[error(transparent)]
     Log(#[from] storage::WalFailed),
     /// The image to be replaced could not be read; nothing was done.
@@ -141,7 +139,7 @@ pub enum WriteError {
 }
 
 impl WriteError {
-    /// The write's own error when a read that it depends on was not answered.
+    /// Converts the error of a read that a write depends on.
     pub(crate) fn from_read(error: ReadError) -> WriteError {
         match error {
             ReadError::NotOwned(id) => WriteError::NotOwned(id),
@@ -173,13 +171,13 @@ impl From<Redirect> for ReadError {
     }
 }
 
-/// Why a read was not answered.
+/// Why a read failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
     /// This partition does not own the key or range: the client's map is outdated.
     #[error("the key is not in the range of partition {0}; look the partition up again")]
     NotOwned(PartitionId),
-    /// This member does not lead, or is not sure that it does, or has no items.
+    /// This member does not lead, lacks the lease, or has no items.
     #[error("this replica cannot serve the read: {0}")]
     NotLeader(Box<Redirect>),
     /// A stored item is malformed.
@@ -188,13 +186,13 @@ pub enum ReadError {
     /// The engine could not read.
     #[error(transparent)]
     Engine(#[from] storage::ReadError),
-    /// A transaction is under way for one of the items.
+    /// A transaction has locked one of the items.
     #[error("a transaction is in progress for the item")]
     Conflict,
-    /// This leader has yet to read what it needs to answer; ask again soon.
+    /// The leader is still loading its state; retry shortly.
     #[error("the new leader is still loading the partition's system rows; retry shortly")]
     NotCaughtUp,
-    /// The items that were to be read together are too large for that, by their sum.
+    /// The total size of a transactional read exceeds the limit.
     #[error("a transactional read of {0} bytes exceeds the limit of {TRANSACTION_BYTES_MAX} bytes")]
     TooMuch(usize),
 }
@@ -210,17 +208,17 @@ pub enum CreateError {
         /// What is wrong with the row.
         reason: String,
     },
-    /// A later life of the partition is here already.
+    /// A later generation of the partition is already here.
     #[error("partition {partition} is at generation {here}; generation {asked} is stale")]
     Generation {
         /// The partition.
         partition: PartitionId,
         /// The generation that is here.
         here: Generation,
-        /// The generation that was asked for.
+        /// The requested generation.
         asked: Generation,
     },
-    /// The member may have been here before, and its promises are forgotten.
+    /// The member may have existed here before and lost its promises.
     #[error(
         "replica id {member} of partition {partition} may have been used on this shard before; a new id is \
          required"
@@ -228,10 +226,10 @@ pub enum CreateError {
     Forgotten {
         /// The partition.
         partition: PartitionId,
-        /// The number of the member.
+        /// The member id.
         member: MemberId,
     },
-    /// An earlier member is here. It may still count, or has not heard yet that it was replaced.
+    /// An earlier member is here. It may still be a voter, or not know yet that it was replaced.
     #[error(
         "replaced replica {here} of partition {partition} is still on this shard; retry creating replica \
          {asked} shortly"
@@ -239,9 +237,9 @@ pub enum CreateError {
     Present {
         /// The partition.
         partition: PartitionId,
-        /// The number of the member that is here.
+        /// The existing member's id.
         here: MemberId,
-        /// The number of the new one.
+        /// The new member's id.
         asked: MemberId,
     },
     /// A quarantined replica is here, and only an operator may give it up.
@@ -250,24 +248,24 @@ pub enum CreateError {
         /// The partition.
         partition: PartitionId,
     },
-    /// The partition must not be made empty.
+    /// A restored partition must not be created empty.
     #[error("partition {partition} requires initial data, but none was provided")]
     NeedsContent {
         /// The partition.
         partition: PartitionId,
     },
-    /// The engine refused it.
+    /// The engine rejected it.
     #[error(transparent)]
     Engine(#[from] storage::PartitionError),
-    /// Its first content could not be stored.
+    /// Its initial data could not be stored.
     #[error(transparent)]
     Load(#[from] storage::LoadError),
 }
 
-/// Why a broken copy was not put back into service without its lost records.
+/// Why a broken replica was not returned to service without its lost records.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// The copy here is not broken.
+    /// The local replica is not broken.
     #[error("partition {0} is intact on this shard: there is no loss to accept")]
     Whole(PartitionId),
     /// The replica is quarantined.
@@ -275,21 +273,21 @@ pub enum RecoverError {
         "partition {0} is quarantined here: run `evenkeel partition release {0}` on this node and restart it"
     )]
     Quarantined(PartitionId),
-    /// The partition has other copies.
+    /// The partition has other replicas.
     #[error("partition {0} has other replicas: this one is rebuilt from them once a majority is up")]
     HasOthers(PartitionId),
     /// There is no such partition.
     #[error("there is no partition {0}")]
     Unknown(PartitionId),
-    /// The description it would go on with is malformed.
+    /// The description it would resume with is malformed.
     #[error(transparent)]
     Row(#[from] CreateError),
-    /// It could not be written down; the copy is as it was.
+    /// The checkpoint failed; the replica is unchanged.
     #[error(transparent)]
     Checkpoint(#[from] storage::CheckpointError),
 }
 
-/// Why a shard's partitions could not be taken up after recovery.
+/// Why a shard's partitions could not be opened after recovery.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum OpenError {
     /// A partition's own description is not readable although its checksum was right.
@@ -314,7 +312,7 @@ impl From<(PartitionId, RowFault)> for OpenError {
     }
 }
 
-/// What is wrong with a partition's row, in words.
+/// Why a partition's row is invalid.
 #[derive(Debug)]
 pub struct RowFault(pub String);
 

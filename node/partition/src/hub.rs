@@ -1,6 +1,6 @@
-//! What the groups of one core share: support with other cores, settings, timers and the outbox.
+//! State shared by a core's groups: lease heartbeats, settings, timers and the outbox.
 //!
-//! It knows groups only by their ids.
+//! It knows groups only by id.
 
 pub(crate) mod alarms;
 pub(crate) mod clocks;
@@ -35,36 +35,38 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use timers::Timers;
 
-/// How a core takes part in its groups.
+/// A core's replication settings.
 #[derive(Clone)]
 pub struct CoreConfig {
-    /// Where it is.
+    /// Its address.
     pub place: Place,
     /// The settings of all its groups.
     pub settings: Settings,
-    /// How long support lasts.
+    /// Lease support timing.
     pub support: SupportSettings,
-    /// How many bytes of applied entries each group with several members keeps in memory, so that others can catch up.
-    /// For members further behind the log is read back, or they copy the content if that is shorter.
+    /// Bytes of applied entries that each replicated group keeps in memory for catch-up. Members further behind are
+    /// served from the WAL, or by a snapshot if that is smaller.
     pub tail_bytes_max: u64,
-    /// Up to this many bytes the log is read back, however short the content is, because copying takes several writes.
+    /// Up to this many bytes are served from the WAL even if a snapshot is smaller, because installing one takes
+    /// several writes.
     pub read_back_bytes: u64,
     /// Initial limit on the log entries kept for the receiver of a snapshot. Writes are throttled from half of it on. The
     /// limit grows as the transfer advances; most of the entries are kept on disk.
     pub copy_tail_bytes_max: u64,
     /// Memory for the outcomes of one partition's writes; at most [`OUTCOMES_BYTES_MAX`].
     pub outcomes_bytes_max: usize,
-    /// Interval between marks of a partition that receives writes ([`Engine::mark`](evenkeel_storage::Engine::mark)).
+    /// Interval between consistency points of a partition that receives writes
+    /// ([`Engine::mark`](evenkeel_storage::Engine::mark)).
     pub mark_interval_ns: u64,
     /// Approximate bytes of keys and images in one piece of a snapshot.
     pub piece_bytes: usize,
-    /// The way to other cores.
+    /// The transport to other cores.
     pub outbox: Rc<dyn Outbox>,
-    /// Who knows from elsewhere what copies must hold, if somebody does.
+    /// An optional independent verifier of replica contents.
     pub referee: Option<Rc<dyn Referee>>,
 }
 
-/// A core without others, whose groups have one member each.
+/// The outbox of a core without peers, whose groups have one member each.
 struct Nowhere;
 
 impl Outbox for Nowhere {
@@ -89,34 +91,34 @@ impl CoreConfig {
         }
     }
 
-    /// A core whose groups have one member each, so that there is nobody to talk to.
+    /// The settings for a core with only single-member groups.
     pub fn alone(place: Place) -> CoreConfig {
         CoreConfig::new(place, Rc::new(Nowhere))
     }
 }
 
-/// What the groups of a core share.
+/// State shared by the groups of a core.
 pub(crate) struct Hub<R> {
     pub runtime: R,
     pub config: CoreConfig,
-    /// The groups of this core, and what somebody has to do about them.
+    /// The core's groups, indexed by status.
     pub roster: Rc<RefCell<Roster>>,
     pub peers: Peers<R>,
     pub timers: Rc<Timers>,
     pub parked: ParkedBytes,
     pub scrub: ScrubResults,
     pub transfers: Transfers,
-    /// Groups that have chosen something of which others may not have heard. Idle groups cost nothing.
+    /// Groups with a chosen slot that followers may not know yet. Idle groups cost nothing.
     pub announcing: RefCell<BTreeSet<PartitionId>>,
     pub families: RefCell<Families>,
-    /// Groups led here in which there is something to see to.
+    /// Locally led groups with background work.
     pub errands: Errands,
     pub absent_keys: RefCell<AbsentKeys>,
-    /// How many requests for items partitions have taken.
+    /// The number of item requests to all partitions.
     pub requests: Cell<u64>,
     /// The rate limit of snapshot transfers.
     pub pace: Pace,
-    /// Whose turn it is to read the log for members that are behind.
+    /// The queue of WAL reads for lagging members.
     pub turns: Turns,
     /// Problems that operators must see.
     pub health: Rc<Health>,
@@ -124,7 +126,7 @@ pub(crate) struct Hub<R> {
 }
 
 impl<R: Runtime> Hub<R> {
-    /// A core in its `life`th life, counted from 1; `unclean` if it may have supported anybody before.
+    /// `life` counts the core's starts from 1; `unclean` if it may have granted a lease before.
     pub fn new(runtime: R, config: CoreConfig, life: u32, unclean: bool, witness: Witness) -> Hub<R> {
         let (timers, roster) = (Rc::new(Timers::new()), Rc::default());
         let shared = (timers.clone(), Rc::clone(&roster));
@@ -158,12 +160,12 @@ impl<R: Runtime> Hub<R> {
         self.clock.now_ns(&self.runtime)
     }
 
-    /// Something of a group was chosen: the next support messages say so.
+    /// Adds a group's chosen slot to the next heartbeats.
     pub fn announce(&self, id: PartitionId) {
         self.announcing.borrow_mut().insert(id);
     }
 
-    /// Others have been told often enough what this group has chosen.
+    /// Stops announcing a group's chosen slot.
     pub fn announced(&self, id: PartitionId) {
         self.announcing.borrow_mut().remove(&id);
     }

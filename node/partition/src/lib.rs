@@ -1,22 +1,21 @@
-//! One member of each partition's group: the only place where consensus meets storage.
+//! Partition replicas: the only place where consensus meets storage.
 //!
-//! A [`Shard`] is the core's share: the members that live on one engine, the support between cores, and time. A
-//! [`Partition`] is one member; on the leader it takes writes and strongly consistent reads of its own range of keys.
-//! It guarantees:
+//! A [`Shard`] holds a core's replicas, which share one engine, along with lease heartbeats and timers. A [`Partition`]
+//! is one replica; as leader it serves writes and strongly consistent reads for its key range. It guarantees:
 //!
-//! - A write is checked, given the next slot and a greater timestamp than any before, and proposed: it
-//!   goes to the log and to the other members at the same moment. When it is chosen, it is applied to the
-//!   table and answered. Slots have no holes.
-//! - A condition is checked against the newest proposed image, under the latch of its key. An old image or a failed
-//!   condition may reveal a write that is still under way; such an answer waits until that write is chosen.
-//! - A write with a token that is repeated is applied once and gives the first outcome.
-//! - A strongly consistent read is answered under the lease, which is checked again after the data is read. An
-//!   eventually consistent read is answered from what is applied, on any member with items.
-//! - A member that does not lead says who does, and who the members are.
+//! - A write is validated, given the next slot and a higher timestamp than any before, and proposed: it goes to the WAL
+//!   and the other members concurrently. Once chosen, it is applied to the memtable and acknowledged. Slots have no
+//!   holes.
+//! - A condition is evaluated on the newest proposed image, under the key's latch. A response with an old image or a
+//!   failed condition may reveal an in-flight write, so it waits until that write is chosen.
+//! - A write retried with the same token is applied once and returns the first outcome.
+//! - A strongly consistent read is served under the lease, which is checked again after reading the data. An eventually
+//!   consistent read is served from the applied state of any storage replica.
+//! - A non-leader responds with the leader and the membership.
 //!
-//! The only member of a group elects itself at once, and whatever is durable there is chosen. This crate does no IO of
-//! its own and knows nothing of sockets or of how messages become bytes; time and randomness come from the `Runtime`,
-//! messages leave by an [`Outbox`].
+//! A single-member group elects itself immediately, and whatever is durable there is chosen. This crate does no IO
+//! itself and knows nothing of sockets or serialization. Time and randomness come from the `Runtime`, and messages
+//! leave through an [`Outbox`].
 
 mod changelog;
 mod cluster_clock;

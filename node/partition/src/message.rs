@@ -1,7 +1,7 @@
-//! What cores say to each other about their groups, as typed values.
+//! Typed replication messages between cores.
 //!
-//! An [`Outbox`] turns them into bytes and delivers them. They may be lost, repeated and reordered; the receiver checks
-//! what they carry.
+//! An [`Outbox`] serializes and delivers them. They may be lost, duplicated and reordered, and the receiver validates
+//! them.
 
 use crate::format::membership::Membership;
 use crate::hub::witness::LogWord;
@@ -11,25 +11,23 @@ use evenkeel_storage::space::{PageKind, PageReference, RootReference};
 use evenkeel_storage::{Entry, Mark, Operation};
 use std::rc::Rc;
 
-/// The way out of a core.
+/// A core's outgoing transport.
 pub trait Outbox {
-    /// Sends a message to another core, some time later. It must not call back before it returns.
+    /// Queues a message for another core. Must not call back before returning.
     fn send(&self, to: Place, message: CoreMessage);
 
-    /// Sends a core the entries that another one was sent last, if the two messages differ only in the member that they
-    /// are for; returns whether it did. `outline` is the message without its entries, which its anchor and its `end`
-    /// identify.
+    /// Reuses the entries last sent to another core, if the messages differ only in their recipient. Returns whether it
+    /// did. `outline` is the message without its entries, which its anchor and `end` identify.
     fn repeat(&self, _to: Place, _outline: &GroupMessage) -> bool {
         false
     }
 
-    /// Whether the log of a core is known to be in a version that can have a last entry.
+    /// Whether a core's WAL version is known to support split entries.
     fn reads_splits(&self, _to: Place) -> bool {
         true
     }
 
-    /// Whether a core is known to understand what a log says of its table and of transactions. Programs of the release
-    /// before do not.
+    /// Whether a core is known to support table feature and transaction metadata. The previous release does not.
     fn reads_duties(&self, _to: Place) -> bool {
         true
     }
@@ -38,7 +36,7 @@ pub trait Outbox {
 /// A message from one core to another.
 #[derive(Clone, Debug)]
 pub enum CoreMessage {
-    /// Support, sent once a period, together with what groups led by the sender have chosen.
+    /// The periodic lease heartbeat, with the chosen slots of groups led by the sender.
     Support {
         /// The support.
         support: Support,
@@ -47,7 +45,7 @@ pub enum CoreMessage {
     },
     /// About one group.
     Group(GroupMessage),
-    /// About the log of one of them.
+    /// A message of the stale-disk check.
     Log(LogWord),
 }
 
@@ -56,37 +54,37 @@ pub enum CoreMessage {
 pub struct GroupMessage {
     /// The partition.
     pub partition: PartitionId,
-    /// Its life.
+    /// Its generation.
     pub generation: Generation,
-    /// Who sends.
+    /// The sender.
     pub from: MemberId,
-    /// To whom.
+    /// The recipient.
     pub to: MemberId,
-    /// What.
+    /// The payload.
     pub body: Body,
 }
 
-/// What one member of a group says to another.
+/// The payload of a group message.
 #[derive(Clone, Debug)]
 pub enum Body {
     /// Consensus.
     Consensus {
         /// The message.
         message: Message,
-        /// The entries that a promise speaks of, without payload.
+        /// The entries that a promise refers to, without payloads.
         votes: Vec<Vote>,
         /// The entries to be appended, which follow the message's anchor.
         entries: Vec<Entry>,
-        /// The chained checksum of the last of them. If this tells a log replica where to begin, and the state comes in a
-        /// [`Piece`] without items, the checksum of the entry before.
+        /// The chained checksum of the last entry. When resetting a log replica whose state comes in an empty
+        /// [`Piece`], the checksum of the entry before its new start.
         end: u128,
-        /// Where the members of a configuration in the message live.
+        /// The addresses for a configuration in the message.
         members: Option<Membership>,
     },
-    /// The next piece of a snapshot is wanted.
+    /// Requests the next piece of a snapshot.
     PieceWanted {
-        /// The last slot of the snapshot it belongs to; nothing for a new snapshot. `u64::MAX` announces instead that
-        /// the sender may have `number` bytes of pieces in flight.
+        /// The snapshot's last slot; `None` requests a new snapshot. `u64::MAX` instead announces that the sender may
+        /// have `number` bytes of pieces in flight.
         base: Option<Slot>,
         /// The number of the piece, from 0.
         number: u64,
@@ -97,33 +95,33 @@ pub enum Body {
     Piece(Piece),
     /// The sender's content is damaged. Repeated as long as that is so.
     Damaged,
-    /// Asks the receiver what it held at its last mark, and tells it to keep the trees of the next marks, or to keep
-    /// none.
+    /// Requests the receiver's digest at its last consistency point, and sets whether it retains the trees of later
+    /// ones.
     MarkWanted {
         /// Whether trees are to be kept.
         keep: bool,
     },
-    /// What the sender held at its last mark.
+    /// The sender's digest at its last consistency point.
     Marked(Marked),
-    /// A page of a tree that the receiver keeps is wanted.
+    /// Requests a page of a retained tree.
     PageWanted {
-        /// Which one.
+        /// The page.
         page: PageReference,
         /// What kind of page it is.
         kind: PageKind,
     },
     /// The bytes of such a page.
     Page(Rc<[u8]>),
-    /// The receiver's content differs from that of most members; it must copy it again.
+    /// The receiver's data differs from the majority's, and it must rebuild from a snapshot.
     Differs,
-    /// Two members with trees hold the log durably up to here. A log replica may let go of that much.
+    /// Two storage replicas hold the log durably up to here, so a log replica may trim that far.
     Held {
         /// The last such slot.
         upto: Slot,
     },
-    /// The sender, a log replica, holds much that it may not let go of yet.
+    /// The sender, a log replica, has a large backlog that it cannot trim yet.
     Crowded {
-        /// It has let go of everything up to here.
+        /// It has trimmed up to here.
         behind: Slot,
         /// How many bytes it holds.
         bytes: u64,
@@ -132,14 +130,14 @@ pub enum Body {
     },
 }
 
-/// What a member held at a mark.
+/// A replica's digest at a consistency point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marked {
-    /// The mark, and the sum of the content.
+    /// The consistency point and content hash.
     pub mark: Mark,
     /// Its tree, if that is kept and not empty.
     pub root: Option<RootReference>,
-    /// Up to this slot no other mark can become its last one.
+    /// No other consistency point up to this slot can become its latest.
     pub passed: Slot,
 }
 
@@ -152,15 +150,15 @@ pub struct Piece {
     pub number: u64,
     /// Items, as puts, in key order.
     pub items: Vec<Operation>,
-    /// With the last piece, what else the partition knows as of the base.
+    /// On the last piece, the partition's other state as of the base.
     pub last: Option<SnapshotEnd>,
 }
 
-/// What ends a snapshot.
+/// The trailer of a snapshot.
 #[derive(Clone, Debug)]
 pub struct SnapshotEnd {
     /// The greatest timestamp of an entry up to the base.
     pub timestamp: Timestamp,
-    /// Members, outcomes, settings and duties, as they are written down.
+    /// The encoded membership, write outcomes, settings and table features.
     pub state: Rc<[u8]>,
 }

@@ -1,4 +1,4 @@
-//! One member of one partition's group: what it is, its state, and who waits for what.
+//! One replica of a partition.
 //!
 //! It has the write path (`write.rs`) and the read path (`read.rs`). Everything else is a component (`components.rs`).
 
@@ -53,14 +53,14 @@ use std::time::Duration;
 /// A stored item's bytes.
 pub(crate) type Image = Rc<[u8]>;
 
-/// What a member is and how far it is.
+/// A replica's role and progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct State {
-    /// Which one.
+    /// Its member id.
     pub member: MemberId,
     /// Whether it leads.
     pub leads: bool,
-    /// Whether it is sure that it leads, and so answers reads.
+    /// Whether it holds the lease, and so serves reads.
     pub leased: bool,
     /// The greatest ballot it has promised.
     pub ballot: Ballot,
@@ -70,32 +70,32 @@ pub struct State {
     pub end: Slot,
     /// The greatest timestamp in its log.
     pub timestamp: Timestamp,
-    /// The last mark at which a merge has ended here, since the start.
+    /// The last consistency point at which a flush has ended here since startup.
     pub mark: Option<Mark>,
 }
 
-/// One member of one partition's group. Its methods may be under way many times at once, on one core.
+/// One replica of a partition. Its methods may run concurrently on one core.
 pub struct Partition<D: Disk, R: Runtime> {
     pub(crate) row: PartitionRow,
     pub(crate) engine: Engine<D, R>,
     pub(crate) hub: Rc<Hub<R>>,
     pub(crate) journal: Rc<Journal<Partition<D, R>>>,
-    /// The newest durable write that the group has not been told of.
+    /// The newest durable write not yet reported to consensus.
     pub(crate) untold: Cell<Option<Token>>,
     this: Weak<Partition<D, R>>,
     pub(crate) group: RefCell<Group>,
-    /// How the core's roster says that the group stands; nothing if this member is none of the core's.
+    /// The group's status in the core's registry; `None` if it is not registered.
     pub(crate) stand: Cell<Option<Stand>>,
     clock: Cell<HybridClock>,
     pub(crate) life: Life,
     pub(crate) latches: Latches,
-    /// Where it keeps rows of its own.
+    /// The key range of its system rows.
     pub(crate) margin: Margin,
-    /// What its table has it do, while it leads.
+    /// The active table features, while it leads.
     pub(crate) work: Work,
-    /// What it has of the feeds of others, while it leads.
+    /// Its feed cursors, while it leads.
     pub(crate) cursors: Cursors,
-    /// Items that wait for the decision of a transaction, while it leads.
+    /// Transaction locks, while it leads.
     pub(crate) locks: Locks,
     fetching: RefCell<Option<Fetch>>,
     comparing: RefCell<Comparing>,
@@ -107,7 +107,7 @@ pub struct Partition<D: Disk, R: Runtime> {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// A member of a group, as its log describes it.
+    /// Opens a replica from its recovered log.
     pub(crate) fn open(
         row: PartitionRow,
         engine: Engine<D, R>,
@@ -162,12 +162,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         &self.row
     }
 
-    /// Where it keeps rows of its own, among its items.
+    /// The key range of its system rows.
     pub fn margin(&self) -> &Margin {
         &self.margin
     }
 
-    /// Nothing more is written: the log is full to its last block, or the partition has been dropped.
+    /// Stops all writes, because the WAL is completely full or the partition was dropped.
     pub(crate) fn halt(&self, refused: &storage::Refused) {
         self.hub.roster.borrow_mut().halted.insert(self.row.id);
         self.life.halt_with(WriteError::Refused(refused.clone()));
@@ -177,7 +177,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.life.halt_with(WriteError::Log(reason.clone()));
     }
 
-    /// Whether it has stopped because the engine refused what its group had decided.
+    /// The error, if it halted because the engine rejected a consensus write.
     pub(crate) fn refused(&self) -> Option<Stopped> {
         match self.life.halted_by() {
             Some(WriteError::Refused(refused)) => Some(Stopped::Refused { partition: self.row.id, refused }),
@@ -185,23 +185,23 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
     }
 
-    /// Takes note of whether this member leads now.
+    /// Records whether this member leads now.
     pub(crate) fn leadership_changed(&self, leads: bool) {
         self.life.set_leading(leads);
         if self.stand.get().is_some() {
-            // The ballot is another one, also if this member has led before.
+            // The ballot has changed, even if this member was already the leader.
             self.hub.roster.borrow_mut().tell(self.row.id);
         }
     }
 
-    /// Takes note of a timestamp in the log: the next one made here is greater.
+    /// Advances the hybrid clock past a timestamp in the log.
     pub(crate) fn observe(&self, timestamp: Timestamp) {
         let mut clock = self.clock.get();
         clock.observe(timestamp);
         self.clock.set(clock);
     }
 
-    /// What this member is at the moment.
+    /// This member's current role.
     pub fn standing(&self) -> Standing {
         self.group.borrow().replica.standing()
     }
@@ -211,17 +211,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.group.borrow().replica.member().id
     }
 
-    /// What this member keeps.
+    /// Whether this is a storage replica or a log replica.
     pub fn kind(&self) -> MemberKind {
         self.group.borrow().replica.member().kind
     }
 
-    /// What must be known of the partition besides its items, as of the last applied entry.
+    /// The encoded non-item state as of the last applied entry.
     pub(crate) fn state(&self) -> Rc<[u8]> {
         self.group.borrow().state(!self.errs(mistakes::TOKENS_LOST_IN_CHECKPOINT))
     }
 
-    /// Whether a test wants this mistake to be made.
+    /// Whether this mutant is enabled.
     pub(crate) fn errs(&self, mistake: Mistake) -> bool {
         self.hub.runtime.errs(mistake)
     }
@@ -243,10 +243,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         to.is_some()
     }
 
-    /// If this member leads others, tells them that it does so no more. Otherwise they would wait for it as long as its
-    /// core is there.
+    /// If this member leads, notifies its followers that it is stepping down. They would otherwise wait for it as long
+    /// as its core is alive.
     pub(crate) fn release_others(&self) {
-        // The only member of a group would stand again at once.
+        // A sole member would immediately re-elect itself.
         if !self.group.borrow().replica.is_sole() {
             self.transfer(None);
         }
@@ -280,14 +280,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.life.is_removed()
     }
 
-    /// Who leads, as far as this member knows, and who the members are.
+    /// The known leader and the membership.
     pub fn redirect(&self) -> Redirect {
         let group = self.group.borrow();
         let facts = self.surroundings(&group.places);
         let leader = match group.replica.standing() {
-            // What was here is answered for by its halves.
+            // Its children serve its keys now.
             _ if self.life.is_split() => None,
-            // A leader that this core has not heard of for the length of a lease is probably gone.
+            // A leader without a heartbeat for a lease duration is probably gone.
             Standing::Follower(leader) => leader.filter(|&id| facts.given(id).live(self.hub.now())),
             Standing::Candidate => None,
             Standing::Leader => Some(group.replica.member().id),
@@ -295,27 +295,27 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Redirect { leader, members: group.places.membership(group.replica.configuration()) }
     }
 
-    /// Whether there is a leader that can answer, as far as this member knows.
+    /// Whether this member knows of an available leader.
     pub fn is_led(&self) -> bool {
         if self.life.leads() { self.may_read().is_some() } else { self.redirect().leader.is_some() }
     }
 
-    /// The stretch of uninterrupted leadership that this member is in, if it leads.
+    /// The current leader term, if this member leads.
     pub fn reign(&self) -> Option<u64> {
         self.life.leads().then(|| self.life.term())
     }
 
-    /// Waits until this member leads, or does not; true unless the partition closes before.
+    /// Waits until this member's leadership equals `leads`. Returns false if the partition closes first.
     pub async fn until_leading(&self, leads: bool) -> bool {
         self.life.until(|| self.is_closed() || self.life.leads() == leads).await;
         !self.is_closed()
     }
 
-    /// Waits until this member leads or knows who does, not longer than `patience`.
+    /// Waits up to `patience` until this member leads or knows the leader.
     pub async fn until_led(&self, patience: Duration) -> Redirect {
         let led = poll_fn(|context| {
             let redirect = self.redirect();
-            // Nobody tells a member that was replaced who leads.
+            // A replaced member never learns the leader.
             let has_ended = match self.is_split() {
                 true => self.life.is_parted() || self.is_closed(),
                 false => self.life.is_over() || self.life.is_removed(),
@@ -329,7 +329,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.hub.runtime.within(patience, led).await.unwrap_or_else(|| self.redirect())
     }
 
-    /// What this member is and how far it is.
+    /// This replica's role and progress.
     pub fn report(&self) -> State {
         let leased = self.may_read().is_some();
         let group = self.group.borrow();
@@ -345,7 +345,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
     }
 
-    /// Its records are gone from the engine: nothing more is written, and writes under way may end in any way.
+    /// Stops all writes after the engine has dropped its records. In-flight writes have an unknown outcome.
     pub(crate) fn retire(&self) {
         self.life.halt();
         let sole = self.redirect().members.places.len() == 1;
@@ -364,7 +364,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.life.is_closed()
     }
 
-    /// How many requests for items this member has taken since it was opened.
+    /// Item requests received since this replica was opened.
     pub fn request_count(&self) -> u64 {
         self.requests.get()
     }
@@ -403,12 +403,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Surroundings { hub: &self.hub, places, id: row.id, generation: row.generation }
     }
 
-    /// The time, as far as this group needs it: a group with one member rests on no support.
+    /// The time, if this group needs it: a single-member group has no lease.
     pub(crate) fn now(&self, replica: &Replica) -> Time {
         if replica.is_sole() { Time(0) } else { self.hub.now() }
     }
 
-    /// The version of the members of its group, as far as this one knows. It rises with each change.
+    /// The known membership version, which increases with each change.
     pub fn members_version(&self) -> u32 {
         self.group.borrow().replica.configuration().version
     }
@@ -418,23 +418,23 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.group.borrow().replica.promised()
     }
 
-    /// Whether it is over because of a split. Its halves are here in a moment, and answer in its place.
+    /// Whether it has stopped because of a split. Its children take over shortly.
     pub fn is_split(&self) -> bool {
         self.life.is_split()
     }
 
-    /// Whether something is wrong with the content here.
+    /// Whether the local data is damaged.
     pub fn is_damaged(&self) -> bool {
         let group = self.group.borrow();
         group.places.is_damaged(group.replica.member().id, self.hub.now())
     }
 
-    /// Whether the disk had no room for the content that this member has to copy.
+    /// Whether the disk lacked space for the snapshot that this replica needs.
     pub fn lacks_room(&self) -> bool {
         self.life.lacks_room()
     }
 
-    /// What its table has it do, while this member leads.
+    /// The active table features, while this member leads.
     pub fn table(&self) -> Option<Rc<Task>> {
         self.reign()?;
         self.work.newest()
@@ -445,7 +445,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         &self.hub.health
     }
 
-    /// The halves into which the last entry of its log splits it, whether that is known to be chosen or not.
+    /// The children in a split entry at the end of its log, chosen or not.
     pub fn halves_in_log(&self) -> Option<[(PartitionId, Generation); 2]> {
         if let Some(split) = &self.group.borrow().split {
             return Some(split.ids());
@@ -455,8 +455,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Note::split(&entry).filter(|split| split.ends(id)).map(|split| split.ids())
     }
 
-    /// Whether only one member with a tree is up, and the log replica runs out of room for what the others lack. Such a
-    /// group needs another copy before all others.
+    /// Whether only one storage replica is up and the log replica is running out of space. Such a group is repaired
+    /// first.
     pub fn needs_copy_soon(&self) -> bool {
         self.retention().is_crowded()
     }

@@ -1,8 +1,7 @@
-//! One member of a partition's group at work: it tells consensus what happens, and does what consensus asks.
+//! Drives a replica's consensus state machine: feeds it inputs and executes its actions.
 //!
-//! Nothing here awaits. Records go to the engine in the order in which consensus asks for them, messages that depend on
-//! a write wait until it is durable, and chosen entries are applied at once. Traffic with other members is in
-//! `replication/messages.rs`.
+//! Nothing here awaits. Records go to the engine in the order consensus requests, messages wait until the writes they
+//! depend on are durable, and chosen entries are applied immediately. Messaging is in `replication/messages.rs`.
 
 pub(crate) mod addresses;
 pub(crate) mod backlog;
@@ -48,19 +47,19 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::ControlFlow;
 use std::rc::{Rc, Weak};
 
-/// How many support messages repeat what a leader has chosen, because some may be lost.
+/// How many heartbeats repeat a leader's chosen slot, in case some are lost.
 const ANNOUNCEMENTS: u8 = 3;
 
 /// The state of one member.
 pub(crate) struct Group {
     pub replica: Replica,
     out: Output,
-    /// Loads that consensus asked for, to be answered once the present step is done.
+    /// Loads requested by consensus, served after the current step.
     loads: VecDeque<(MemberId, Slot, Slot)>,
     /// The payloads of entries that a step may ask to be written, from this slot on.
     incoming: Vec<Option<Entry>>,
     incoming_from: Slot,
-    /// Memory for what consensus is told of entries that arrive.
+    /// A reusable buffer for the votes of incoming entries.
     votes: Vec<Vote>,
     reading: log_reader::Reading,
     /// Messages that wait for space in the engine. Their retry task owns them.
@@ -73,21 +72,21 @@ pub(crate) struct Group {
     pub places: Places,
     pub meta: Metadata,
     pub marks: Marks,
-    /// The last entry of the log, once it is applied: the partition goes on in its halves.
+    /// The split entry that ends the log, once applied.
     pub split: Option<Box<Split>>,
     retained: Retained,
     /// Writes with a token that are not applied yet.
     pub pending_tokens: HashMap<(u128, u64), Slot>,
-    /// Content is being put in its place: consensus is told nothing until that is durable.
+    /// A snapshot is being installed. Consensus gets no input until it is durable.
     paused: bool,
     /// What has become durable meanwhile.
     deferred: Option<Token>,
-    /// The end of the snapshot that consensus is being told of.
+    /// The trailer of the snapshot being reported to consensus.
     installed: Option<SnapshotEnd>,
-    /// The last wake-up asked of the hub.
+    /// The last deadline registered with the hub.
     alarm: Option<Time>,
     announcements: u8,
-    /// What was chosen when the hub was last asked to remind this leader of its followers.
+    /// The chosen slot when the last commit notice was scheduled.
     notice: Option<Slot>,
 }
 
@@ -126,7 +125,7 @@ impl Group {
         ids.iter().copied().find(|&id| self.places.core(id) == Some(core))
     }
 
-    /// Gives back memory that is not needed while nothing happens.
+    /// Frees memory that an idle group does not need.
     fn rest(&mut self) {
         self.replica.rest();
         self.out = Output::default();
@@ -135,24 +134,24 @@ impl Group {
         self.pending_tokens.shrink_to_fit();
     }
 
-    /// Whether this member takes nothing in; others repeat what they said.
+    /// Whether this member drops all input. Its peers retransmit.
     pub fn is_paused(&self) -> bool {
         self.paused
     }
 
-    /// From now on consensus is told nothing.
+    /// Stops passing input to consensus.
     pub fn pause(&mut self) {
         self.paused = true;
     }
 
-    /// Ends the pause; yields what has become durable meanwhile.
+    /// Ends the pause. Returns the last write that became durable meanwhile.
     pub fn resume(&mut self) -> Option<Token> {
         assert!(self.paused, "a snapshot is installed while consensus is paused");
         self.paused = false;
         self.deferred.take()
     }
 
-    /// Keeps the end of the snapshot that consensus is about to be told of.
+    /// Stores the trailer of the snapshot about to be reported to consensus.
     pub fn set_installed(&mut self, end: SnapshotEnd) {
         self.installed = Some(end);
     }
@@ -161,8 +160,8 @@ impl Group {
         self.replica.standing() == Standing::Leader
     }
 
-    /// Members, outcomes, settings and what else is kept, as of the last applied entry, in the form written down with a
-    /// snapshot. Log replicas know no outcomes; besides, only an injected mistake leaves them out.
+    /// The non-item state as of the last applied entry, encoded as for a snapshot. Only log replicas and mutants omit
+    /// the write outcomes.
     pub fn state(&self, with_outcomes: bool) -> Rc<[u8]> {
         if self.is_log_replica() {
             return self.meta.without_sessions().encode(self.retained.members());
@@ -190,7 +189,7 @@ impl Group {
     }
 }
 
-/// What an entry is to consensus; nothing if no replica can have made it.
+/// An entry's consensus kind; `None` if no replica can have produced it.
 pub(crate) fn kind_of(entry: &Entry) -> Option<EntryKind> {
     match Note::of(entry).ok()? {
         Some(Note::Members(members)) => Some(EntryKind::Swap(members.configuration)),
@@ -214,7 +213,7 @@ component! {
 }
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
-    /// Tells consensus something, and does what it asks.
+    /// Passes an input to consensus and executes the resulting actions.
     pub(crate) fn tell(self, input: Input<'_>) {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
@@ -225,8 +224,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         self.perform(group);
     }
 
-    /// Proposes an entry that the engine lets in, to be sent at the end of this turn. Nothing has been done if it is
-    /// refused.
+    /// Proposes an entry if the engine admits it, to be sent at the end of this event loop turn. A rejection has no
+    /// effect.
     pub(crate) fn propose_entry(
         self,
         group: &mut Group,
@@ -257,7 +256,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         Ok(())
     }
 
-    /// Does what a step has asked, and what follows from that.
+    /// Executes a step's actions and any follow-up steps.
     fn perform(self, group: &mut Group) {
         let mut out = std::mem::take(&mut group.out);
         loop {
@@ -283,7 +282,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         if self.partition.is_split()
             && !matches!(action, Action::Send { message: Message::Commit { .. }, .. })
         {
-            // The others are to hear that the log has ended, and nothing else.
+            // Send peers nothing but the end of the log.
             return;
         }
         match action {
@@ -315,12 +314,12 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             return;
         }
         if self.engine().log_failure().is_some() {
-            // The log takes nothing more, so it no longer holds what consensus believes. Writes that wait for it hear
-            // why it stopped.
+            // The WAL accepts no more records, so it has diverged from the consensus state. Waiting writes receive its
+            // error.
             self.partition.life.halt();
         }
         let id = self.id();
-        // A start lets go of what the log says is chosen, so a log replica says no more than what it has let go of.
+        // Recovery discards entries recorded as chosen, so a log replica records only what it has already trimmed.
         let known = |chosen: Slot| {
             if group.is_log_replica() { self.engine().applied(id).slot } else { chosen }
         };
@@ -358,15 +357,15 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             if entry.lasting {
                 group.places.learn_from(self.hub(), self.id(), &entry);
             }
-            // Writes complete in order: the last one speaks for all.
+            // Writes complete in order, so the last covers all.
             drop(durable.replace(self.engine().append(self.id(), entry, vote.checksum)?));
         }
         Ok(durable.expect("there is at least one"))
     }
 
-    /// Applies what is chosen, and wakes everybody who waits for it.
+    /// Applies chosen entries and wakes their waiters.
     fn advance(self, group: &mut Group, slot: Slot) {
-        // If the log has stopped or refused an entry, there is nothing to apply.
+        // If the WAL has failed or rejected an entry, there is nothing to apply.
         if slot <= self.partition.applied() || self.partition.life.is_halted() || self.partition.life.rests()
         {
             return;
@@ -381,7 +380,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         self.notice_soon(group);
     }
 
-    /// The next support messages tell the others what this member has to announce.
+    /// Schedules this member's announcements for the next heartbeats.
     fn announce(self, group: &mut Group) {
         group.announcements = ANNOUNCEMENTS;
         self.hub().announce(self.id());
@@ -403,7 +402,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
     }
 
-    /// Applies up to `slot`, or only to the next mark, which it yields.
+    /// Applies up to `slot`, or stops at the next consistency point and returns it.
     fn apply_to_mark(self, group: &mut Group, slot: Slot) -> Option<Slot> {
         let leads = group.leads();
         let Group { meta: Metadata { sessions, settings, kept }, pending_tokens, marks, split, .. } = group;
@@ -441,7 +440,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         mark
     }
 
-    /// Applies what was chosen while this member rested, if it did.
+    /// Applies the entries chosen while applying was suspended, if it was.
     pub(crate) fn end_rest(self, group: &mut Group) {
         if self.partition.life.end_rest() {
             let chosen = group.replica.chosen().slot;
@@ -467,7 +466,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         if wake.is_none() || group.leads() {
             self.hub().timers.settle(self.id(), || self.hub().now());
         }
-        // Its halves are to take its place at once.
+        // Its children must take over immediately.
         let wake = if self.partition.is_split() { Some(Time(0)) } else { wake };
         if wake != group.alarm {
             self.hub().timers.set_alarm(self.id(), group.alarm, wake);
@@ -475,7 +474,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
     }
 
-    /// Where this group stands among those that want to elect a leader; nothing if this member leads.
+    /// This group's priority in the election queue; `None` if this member leads.
     pub(crate) fn seeker(self) -> Option<Seeker> {
         let group = self.group.borrow();
         if group.leads() {
@@ -488,7 +487,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         Some(Seeker { is_hopeless: !group.replica.may_elect(is_heard), place, id: self.id() })
     }
 
-    /// The time that this group asked for has come.
+    /// Handles this group's deadline.
     pub(crate) fn on_alarm(self) {
         self.group.borrow_mut().alarm = None;
         self.tell(Input::Tick);
@@ -498,7 +497,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     pub(crate) fn on_liveness(self) {
         let waits = {
             let group = self.group.borrow();
-            // A member that waits for its turn to stand for election is told when the turn comes.
+            // A member in the election queue is woken when it may start.
             !group.leads() && group.alarm.is_some_and(|at| at <= self.hub().now())
         };
         if !waits {
@@ -507,8 +506,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
     }
 
-    /// What a leader announces may be lost each time, or overtake the entry. So a follower whose last entries are not known to
-    /// be chosen asks, and does not rest before it knows.
+    /// A leader's announcements may all be lost, or overtake the entry. A follower with entries not known to be chosen
+    /// therefore polls until it knows.
     fn ask_what_is_chosen(self, group: &mut Group) -> bool {
         let Some((leader, question)) = group.replica.question().filter(|_| !self.partition.life.is_halted())
         else {
@@ -570,7 +569,7 @@ impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
             let (_, to, message, votes) = group.held.pop_front().expect("looked at on the line above");
             let next = group.held.front().filter(|next| next.0 <= token && next.1 == to);
             let is_superfluous = next.is_some_and(|next| messages::says_all_of(&next.2, &message));
-            // Once its records are gone, a member no longer answers for them.
+            // Once its records are dropped, a replica no longer acknowledges them.
             if !is_superfluous && !self.life.is_halted() {
                 self.replication().send(group, to, &message, &votes);
             }
@@ -583,7 +582,7 @@ impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
     }
 }
 
-/// The image that a write with a token left: its item comes first, whatever follows from it.
+/// The new image of a write with a token. The item precedes its derived rows.
 pub(crate) fn first_image(entry: &Entry) -> Option<&Rc<[u8]>> {
     match entry.operations.first() {
         Some(Operation::Put { image, .. }) => Some(image),
@@ -591,7 +590,7 @@ pub(crate) fn first_image(entry: &Entry) -> Option<&Rc<[u8]>> {
     }
 }
 
-/// The token of a write and where it stands.
+/// The slot of the pending write with this token.
 pub(crate) fn pending_slot(group: &RefCell<Group>, token: RequestToken) -> Option<Slot> {
     group.borrow().pending_tokens.get(&(token.session, token.sequence)).copied()
 }

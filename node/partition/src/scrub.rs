@@ -1,17 +1,17 @@
-//! Members compare what they hold; one that differs from most of them copies its content again.
+//! Consistency checks between replicas. One that differs from the majority is rebuilt from a snapshot.
 //!
 //! ```text
-//! at each mark       own merge ends there ── the others' sums are asked for ── equal: done
-//! if they differ,    trees of marks are kept ── a mark is made ── sums ── the ranges that differ
-//! or when asked to                                                    └── who differs from most copies again
+//! at each consistency point   local flush ends there ── request the others' hashes ── equal: done
+//! on a mismatch or request    retain trees ── new consistency point ── hashes ── differing ranges
+//!                                                                      └── the minority is rebuilt
 //! ```
 //!
-//! A mark is the same slot for all members, so the content that their merges left there must have the same sum. If sums
-//! differ, another mark is made, whose trees are kept. The leader goes through them by key ranges and asks the other
-//! member only for the pages it needs. All members keep those trees until the leader is done, or has not been heard for
-//! too long. Then a [referee](crate::scrub::referee) may know who is right; otherwise it is what most of them hold.
+//! A consistency point is the same slot on all members, so their flushed data must have the same hash there. On a
+//! mismatch the leader writes another point, whose trees are retained. It compares them by key range, fetching only the
+//! pages it needs. Members retain the trees until the leader finishes or times out. A verifier may then decide which
+//! replica is right; otherwise the majority wins.
 //!
-//! Members that are away or known to be damaged are left out.
+//! Unreachable and known-damaged members are skipped.
 
 pub(crate) mod marks;
 pub(crate) mod referee;
@@ -33,53 +33,52 @@ use std::io;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// Polling interval while members end their merges.
+/// Polling interval while members finish their flushes.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Polling interval while a page is on its way.
 const PAGE_LOOK_EVERY: Duration = Duration::from_millis(2);
-/// Interval at which a page is asked for again.
+/// Retry interval of a page request.
 const ASK_EVERY: Duration = Duration::from_millis(250);
-/// How long a member may take to end a merge at a mark; then another mark is made.
+/// Timeout for a member's flush at a consistency point, after which a new point is written.
 const MARK_PATIENCE: Duration = Duration::from_secs(60);
-/// How many marks are made for one comparison at most: a member that is still merging at an earlier mark passes the
-/// next one over.
+/// Maximum consistency points per comparison. A member still flushing at an earlier point skips the next.
 const MARKS_MAX: u32 = 5;
-/// How long a page is waited for.
+/// Timeout of a page fetch.
 const PAGE_PATIENCE: Duration = Duration::from_secs(5);
-/// How long trees are kept for a leader that says nothing.
+/// How long trees are retained without contact from the leader.
 const KEPT_NS: u64 = 90_000_000_000;
-/// Most differences that are kept until they are reported.
+/// Maximum unreported differences kept.
 const DIFFERENCES_MAX: usize = 100;
 
-/// A member whose content is not that of another one at the same mark.
+/// A mismatch between two members at a consistency point.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// The partition.
     pub partition: PartitionId,
-    /// The mark.
+    /// The consistency point.
     pub mark: Slot,
     /// The members that were compared, the leader first.
     pub members: [MemberId; 2],
-    /// The ranges of keys that hold all that differs.
+    /// Key ranges that cover all differences.
     pub ranges: Vec<KeyRange>,
 }
 
-/// A comparison of all members, under way or over.
+/// A running or finished comparison of all members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Comparison {
     /// Counts the comparisons that this member has begun.
     pub number: u64,
     /// Whether it is over.
     pub is_over: bool,
-    /// The mark at which members are compared, once there is one.
+    /// The consistency point being compared, once there is one.
     pub mark: Slot,
-    /// The members that have said what they hold there, and the sums of it.
+    /// The content hashes reported so far.
     pub sums: Vec<(MemberId, u128)>,
     /// How many members there are to compare.
     pub member_count: usize,
     /// What differs.
     pub differences: Vec<Difference>,
-    /// The members that are to copy their content again.
+    /// The members that must be rebuilt.
     pub copying: Vec<MemberId>,
     /// Why it could not be finished, if so.
     pub failure: Option<String>,
@@ -103,7 +102,7 @@ impl ScrubResults {
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
-    /// How often damaged content was replaced by a whole copy, since the start.
+    /// Damaged replicas rebuilt since startup.
     pub fn mended_count(&self) -> u64 {
         self.core.hub.scrub.mended.get()
     }
@@ -113,18 +112,18 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.scrub.compared.get()
     }
 
-    /// The differences between members that were found since this was last asked.
+    /// Takes the differences found since the last call.
     pub fn take_differences(&self) -> Vec<Difference> {
         self.core.hub.scrub.differences.take()
     }
 }
 
-/// What a member knows of comparing.
+/// A replica's consistency check state.
 #[derive(Default)]
 pub(crate) struct Comparing {
     last: Comparison,
     is_under_way: bool,
-    /// What others have said since this was last read.
+    /// Digests received since this was last read.
     marked: Vec<(MemberId, Marked)>,
     /// The page of another member's tree that arrived last.
     page: Option<Rc<[u8]>>,
@@ -140,7 +139,7 @@ component! {
 }
 
 impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
-    /// Begins to compare all members, if this one leads and no comparison is under way; yields the comparison's number.
+    /// Starts a comparison if this member leads and none is running. Returns its number.
     pub fn compare(self) -> Option<u64> {
         if !self.partition.group.borrow().leads() {
             return None;
@@ -154,7 +153,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         self.comparing.borrow().last.clone()
     }
 
-    /// A merge will end at this mark, which the leader has reached: sums are compared there.
+    /// Compares hashes at a consistency point that the leader has reached and will flush at.
     fn compare_at(self, group: &Group, mark: Slot) {
         if self.compared_members(group).len() > 1 || self.hub().config.referee.is_some() {
             self.begin_comparing(Some(mark));
@@ -170,14 +169,14 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         }
     }
 
-    /// This member, and the others that it hears of and does not know to be damaged.
+    /// This member and the reachable ones not known to be damaged.
     fn compared_members(self, group: &Group) -> Vec<MemberId> {
         let mut members = self.partition.repair().whole_members(group);
         members.push(group.replica.member().id);
         members
     }
 
-    /// What this member held at its last mark; the tree too, if it is kept.
+    /// This member's digest at its last consistency point, with the tree if retained.
     fn last_marked(self) -> Marked {
         let id = self.id();
         let mark = self.engine().last_mark(id).unwrap_or_default();
@@ -186,7 +185,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         Marked { mark, root: kept.and_then(|tree| tree.root), passed }
     }
 
-    /// Tells the comparing leader what this member held at its last mark.
+    /// Sends that digest to the comparing leader.
     pub(crate) fn tell_mark(self, to: MemberId, keep: bool) {
         if keep {
             self.keep_marks();
@@ -200,7 +199,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         );
     }
 
-    /// A member says what it held at its last mark.
+    /// Handles a member's digest.
     pub(crate) fn hear_of_mark(self, from: MemberId, marked: Marked) {
         let mut comparing = self.comparing.borrow_mut();
         if comparing.is_under_way {
@@ -209,7 +208,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         }
     }
 
-    /// A page of another member's tree has come.
+    /// Handles a page of another member's tree.
     pub(crate) fn take_page(self, bytes: Rc<[u8]>) {
         let mut comparing = self.comparing.borrow_mut();
         if comparing.is_under_way {
@@ -217,7 +216,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         }
     }
 
-    /// Keeps the trees of marks for a while from now on.
+    /// Retains the trees of consistency points for a limited time.
     fn keep_marks(self) {
         self.engine().keep_marks(self.id());
         let mut comparing = self.comparing.borrow_mut();
@@ -245,8 +244,8 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         });
     }
 
-    /// A leader has found that the content here is wrong. If its own is wrong too, it hands over leadership at once, and
-    /// that may be heard of before this.
+    /// Handles a leader's verdict that the local data is wrong. A leader whose own data is wrong transfers leadership
+    /// immediately, which may be observed before this message.
     pub(crate) fn hear_of_difference(self, from: MemberId) {
         let is_member = self.partition.group.borrow().replica.configuration().contains(from);
         if is_member {
@@ -255,7 +254,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     }
 }
 
-/// Drops the trees kept for a leader that has not been heard for too long.
+/// Drops the retained trees once the leader has timed out.
 async fn let_go_in_time<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R) {
     loop {
         let Some(this) = partition.upgrade() else { return };
@@ -279,8 +278,8 @@ struct Comparer<D: Disk, R: Runtime> {
 }
 
 impl<D: Disk, R: Runtime> Comparer<D, R> {
-    /// With a mark that exists already, compares sums there and goes on only if they differ. Without one, makes a mark
-    /// and compares everything.
+    /// Given an existing consistency point, compares hashes there and continues only on a mismatch. Otherwise writes a
+    /// new point and compares everything.
     async fn run(&self, mark: Option<Slot>) {
         let compared = self.compare(mark).await;
         let Some(this) = self.partition.upgrade() else { return };
@@ -343,7 +342,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         Err(format!("the replicas did not all flush at any of {MARKS_MAX} consistency points"))
     }
 
-    /// Tells all members to keep trees from now on, and waits until they must have heard.
+    /// Requests that all members retain trees, and waits until they must have received the request.
     async fn have_marks_kept(&self) -> Result<(), Unfinished> {
         let this = self.led()?;
         this.scrub().keep_marks();
@@ -359,7 +358,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         Ok(())
     }
 
-    /// What all members held at a mark; nothing if one of them passed it over or takes too long.
+    /// All members' digests at a consistency point. `None` if one skipped it or timed out.
     async fn sums_at(&self, mark: Slot) -> Result<Option<Vec<(MemberId, Marked)>>, Unfinished> {
         let end_ns = self.runtime.now_ns() + MARK_PATIENCE.as_nanos() as u64;
         let (mut sums, mut ask_at_ns): (Vec<(MemberId, Marked)>, u64) = (Vec::new(), 0);
@@ -385,7 +384,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             if sums.len() == members.len() {
                 return Ok(Some(sums));
             }
-            // Before its own merge has ended, the leader has nothing to compare with.
+            // The leader has nothing to compare until its own flush ends.
             let is_merged = sums.iter().any(|(member, _)| *member == own);
             if is_merged && self.runtime.now_ns() >= ask_at_ns {
                 ask_at_ns = self.runtime.now_ns() + ASK_EVERY.as_nanos() as u64;
@@ -401,7 +400,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         Ok(None)
     }
 
-    /// Finds where members differ from the leader. Those that hold something wrong are told to copy again.
+    /// Finds the ranges in which members differ from the leader, and triggers a rebuild of those that are wrong.
     async fn narrow(&self, mark: Slot, sums: &[(MemberId, Marked)]) -> Result<(), Unfinished> {
         let this = self.led()?;
         let (own, partition) = (this.member(), this.row.id);
@@ -439,7 +438,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         Ok(())
     }
 
-    /// What members held at a mark, if that is what a referee knows.
+    /// The members' digest that the verifier confirms, if any.
     async fn judged(&self, mark: Slot, sums: &[(MemberId, Marked)]) -> Option<Mark> {
         let (referee, row) = {
             let this = self.partition.upgrade()?;
@@ -449,7 +448,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         sums.iter().map(|(_, marked)| marked.mark).find(|mark| mark.content_hash == known)
     }
 
-    /// What more than half of all members held, also of those that were not compared.
+    /// The digest shared by a majority of all members, counting those not compared.
     fn held_by_most(&self, sums: &[(MemberId, Marked)]) -> Result<Mark, Unfinished> {
         let total = self.led()?.group.borrow().replica.configuration().ids().len();
         let count = |mark: &Mark| sums.iter().filter(|(_, marked)| marked.mark == *mark).count();
@@ -457,7 +456,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         Ok(most.ok_or("no majority of replicas agrees on the data: automatic repair skipped")?)
     }
 
-    /// Whether all members held the same at a mark. A referee may want to know that.
+    /// Whether all digests are equal. Records an agreement for the verifier.
     fn agree(&self, sums: &[(MemberId, Marked)]) -> bool {
         let is_one = sums.windows(2).all(|pair| pair[0].1.mark == pair[1].1.mark);
         if is_one

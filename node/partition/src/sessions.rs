@@ -1,13 +1,13 @@
-//! Outcomes of writes that carried a token, so that a repeated write is applied once.
+//! Write deduplication: records the outcomes of writes with a token, so that a retry is applied once.
 //!
-//! A token is a session and a sequence in it. The outcome of a write is recorded when its entry is applied, from the
-//! entry alone, so it is the same on every replica. It is known for 90 s of the log's own time, or until the session's
-//! lowest unanswered sequence is above it. Failed conditions are not recorded. Only the log's time counts, and a wall
-//! clock that jumps ahead hardly moves it. Otherwise, after such a jump, a repeated write would be applied twice.
+//! A token is a session and a sequence number. An outcome is derived from the entry alone when it is applied, so it is
+//! identical on every replica. It is kept for 90 s of log time, or until the session's lowest unacknowledged sequence
+//! passes it. Failed conditions are not recorded. A forward jump of the wall clock barely advances log time; otherwise
+//! a retry could then be applied twice.
 //!
-//! Memory is bounded. Items are forgotten first, the oldest before the others; it is still known that their writes were
-//! made. If outcomes themselves have to be forgotten before their time, an unknown repeated write may be one of them.
-//! In both cases the answer is that the outcome is forgotten, and nothing is written again.
+//! Memory is bounded. Item images are evicted first, oldest first, and their writes remain known. If outcomes
+//! themselves are evicted early, an unknown retry may be one of them. In both cases the response is that the outcome is
+//! forgotten, and nothing is written again.
 
 mod aged;
 mod format;
@@ -18,27 +18,26 @@ use evenkeel_model::{LogTime, Slot, Timestamp};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// For how long outcomes are known, in the log's time.
+/// Outcome retention, in log time.
 pub const OUTCOMES_KEPT_NS: u64 = 90_000_000_000;
-/// Most bytes of outcomes of one partition. They fit into a frame of the log together with everything else that is
-/// written down beside a snapshot.
+/// Maximum bytes of outcomes per partition. They fit into one WAL frame with the rest of a snapshot's state.
 pub const OUTCOMES_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// One part in this many of the memory for outcomes is reserved for items.
+/// 1/N of the outcome memory is reserved for item images.
 const IMAGES_SHARE: usize = 4;
-/// What the items of an outcome take besides their bytes.
+/// Fixed overhead of an outcome's item images.
 const IMAGES_OVERHEAD_BYTES: usize = 128;
-/// After this many more writes most senders have had their answer, and the outcome is no longer needed.
+/// After this many further writes most clients have their response, and the outcome is no longer needed.
 const RECENT_MAX: usize = 1024;
 
-/// Names a write, so that it can be repeated.
+/// The idempotency token of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RequestToken {
     /// Drawn at random by the sender.
     pub session: u128,
     /// Rises from write to write.
     pub sequence: u64,
-    /// The least sequence whose answer has not arrived; lower ones never come again. A session that does not track this
-    /// sends 0 in all its tokens.
+    /// The lowest unacknowledged sequence; lower ones are never retried. A session that does not track this always
+    /// sends 0.
     pub lowest: u64,
 }
 
@@ -50,36 +49,36 @@ pub(crate) struct Recorded {
     pub new: Option<Rc<[u8]>>,
 }
 
-/// What is known of a token.
+/// The status of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Known {
-    /// Nothing: the write is new.
+    /// The write is new.
     Fresh,
     /// Its entry is applied.
     Done(Recorded),
-    /// It was made, or may have been, but its outcome is forgotten.
+    /// It may have been applied, but its outcome was evicted.
     Forgotten,
-    /// Its sender has had the answer.
+    /// The client already has the response.
     Stale,
 }
 
-/// What an entry's note says of its write.
+/// The entry metadata of a write with a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TokenNote<'a> {
     pub token: RequestToken,
     pub new: Wanted,
-    /// What the answer contains of the item before.
+    /// The part of the old item that the response contains.
     pub old: Option<&'a [u8]>,
 }
 
-/// Items that an outcome contains whole.
+/// The full item images of an outcome.
 #[derive(Clone, Debug, Default)]
 struct Images {
     old: Option<Rc<[u8]>>,
     new: Option<Rc<[u8]>>,
 }
 
-/// A session that says which of its writes have been answered.
+/// A session that reports which of its writes are acknowledged.
 #[derive(Clone, Debug, Default)]
 struct Writer {
     lowest: u64,
@@ -96,12 +95,12 @@ pub(crate) struct Sessions {
     images: BTreeMap<Slot, Images>,
     images_bytes: usize,
     time: LogTime,
-    /// When the last outcome that was forgotten before its time had been made.
+    /// The write time of the last outcome evicted early.
     forgotten_ns: Option<u64>,
 }
 
 impl Sessions {
-    /// What is known of a token; `is_repeated` if an earlier attempt of its write may have arrived.
+    /// The status of a token. `is_repeated` if an earlier attempt may have arrived.
     pub fn known(&self, token: RequestToken, is_repeated: bool) -> Known {
         if self.writers.get(&token.session).is_some_and(|writer| token.sequence < writer.lowest) {
             return Known::Stale;
@@ -121,13 +120,13 @@ impl Sessions {
         Some(Recorded { slot: kept.slot, old, new })
     }
 
-    /// Memory that it takes.
+    /// Its memory usage.
     pub fn bytes(&self) -> usize {
         let count = self.recent.len() + self.older.len() + self.writers.len();
         count * OUTCOME_BYTES + self.images_bytes
     }
 
-    /// Forgets the oldest items and the oldest outcomes, until no more than this many bytes are left.
+    /// Evicts the oldest images and outcomes down to `bytes_max`.
     pub fn shrink(&mut self, bytes_max: usize) {
         while self.bytes() > bytes_max {
             if self.images_bytes > bytes_max / IMAGES_SHARE {
@@ -158,12 +157,12 @@ impl Sessions {
         }
     }
 
-    /// Takes note of an entry without a token, which only moves the log's time.
+    /// Advances log time for an entry without a token.
     pub fn pass(&mut self, timestamp: Timestamp) {
         self.time.advance(timestamp);
     }
 
-    /// The greatest timestamp of an applied entry, as far as that is known: a start passes over entries that say nothing.
+    /// The highest known timestamp of an applied entry. Recovery skips entries without metadata.
     pub fn last_timestamp(&self) -> Timestamp {
         self.time.last
     }
@@ -204,12 +203,12 @@ impl Sessions {
         }
     }
 
-    /// Whether the write may come again.
+    /// Whether the write may still be retried.
     fn is_of_use(&self, kept: &Kept) -> bool {
         self.writers.get(&kept.session).is_none_or(|writer| kept.sequence >= writer.lowest)
     }
 
-    /// Forgets what belongs to an outcome that was taken out.
+    /// Releases the state of a removed outcome.
     fn forget(&mut self, kept: &Kept) {
         if let Some(images) = self.images.remove(&kept.slot) {
             self.images_bytes -= images.bytes();
@@ -230,7 +229,7 @@ impl Images {
     }
 }
 
-/// Stands for an item of which only the size is wanted.
+/// A placeholder for an item of which only the size is requested.
 pub(crate) fn size_only(item: &[u8]) -> [u8; HEADER_BYTES] {
     outline(u32::try_from(stored_item_bytes(item)).expect("a header says it in 32 bits"))
 }

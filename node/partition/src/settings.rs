@@ -1,11 +1,10 @@
-//! What a partition knows of its table.
+//! A partition's table settings.
 //!
-//! The settings come in an entry of the group's own log, so all copies act by them from the same slot on. The control
-//! plane has the leader propose them, and repeats that until they are chosen. Older settings than the group has change
-//! nothing.
+//! Settings arrive in an entry of the group's own log, so all replicas apply them from the same slot. The control plane
+//! resends them to the leader until they are chosen. Older versions are ignored.
 //!
-//! After a start a member hears only of the last such entry in its log. So a leader proposes nothing older than what
-//! its log holds already, chosen or not: versions rise from entry to entry in every log, and the last one counts.
+//! Recovery returns only the last settings entry in the log. A leader therefore never proposes a version older than any
+//! in its log, chosen or not, and the last entry wins.
 //!
 //! ```text
 //! settings   version u64 of the table's row, then four numbers, each a u8 (1 if there is one, or 0) and a u64:
@@ -21,7 +20,7 @@ use evenkeel_model::Slot;
 use evenkeel_model::catalogue::{PartitionSettings, Rates, Throughput};
 use evenkeel_storage::Entry;
 
-/// The version of this form, which stands before it.
+/// The format version that precedes the encoding.
 pub(crate) const VERSION: u8 = 1;
 
 pub(crate) fn write(settings: &PartitionSettings, to: &mut Writer) {
@@ -50,10 +49,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.group.borrow().meta.settings
     }
 
-    /// Has all copies act by these settings, unless the group has them or newer ones. Chosen when it returns.
+    /// Replicates these settings, unless the group has them or newer ones. Chosen on return.
     ///
     /// # Errors
-    /// See [`WriteError`]; it may be repeated after any of them.
+    /// See [`WriteError`]; all are retryable.
     pub async fn renew_settings(&self, settings: PartitionSettings) -> Result<(), WriteError> {
         self.lead().await?;
         if self.settings().version >= settings.version {
@@ -63,7 +62,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.life.chosen(proposal).await
     }
 
-    /// Proposes the settings, or finds the entry under way that makes this unnecessary.
+    /// Proposes the settings, or finds an in-flight entry that makes this unnecessary.
     fn propose_settings(&self, settings: PartitionSettings) -> Result<Proposal, WriteError> {
         let pending = self.pending_settings().find(|(_, pending)| pending.version >= settings.version);
         let Some((slot, _)) = pending else { return self.write_settings(settings) };
@@ -87,7 +86,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.pending_settings().last().map_or_else(|| self.settings(), |(_, settings)| settings)
     }
 
-    /// The settings that entries bring which are not applied yet, with their slots.
+    /// The settings in unapplied entries, with their slots.
     fn pending_settings(&self) -> impl Iterator<Item = (Slot, PartitionSettings)> {
         let id = self.row.id;
         (self.applied().0 + 1..=self.engine.end(id).slot.0).map(Slot).filter_map(move |slot| {

@@ -1,5 +1,4 @@
-//! The partitions of one shard and the work of its core: it knows which groups have a member here, hands them what
-//! arrives, and keeps time.
+//! A shard: owns a core's replicas, dispatches their messages and runs their timers.
 
 pub(crate) mod broken;
 pub(crate) mod failures;
@@ -38,13 +37,13 @@ use std::rc::{Rc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
-/// The only member of a group with one.
+/// The member of a single-member group.
 const SOLE_MEMBER: Member = Member { id: MemberId(1), kind: MemberKind::Storage };
 
 /// Pause before checkpoints that failed are tried again.
 const CHECKPOINT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// Pause between two rounds of telling groups the time.
+/// Sleep between batches of group ticks.
 const TURN_PAUSE: Duration = Duration::from_micros(20);
 
 /// The partitions that share one engine, on one core.
@@ -57,13 +56,13 @@ pub(crate) struct Inner<D: Disk, R: Runtime> {
     pub hub: Rc<Hub<R>>,
     pub journal: Rc<Journal<Partition<D, R>>>,
     pub partitions: RefCell<HashMap<PartitionId, Rc<Partition<D, R>>>>,
-    /// Copies that take no part in their groups.
+    /// Replicas that do not participate in their groups.
     pub broken: RefCell<HashMap<PartitionId, Broken>>,
-    /// Partitions whose members here have turned away new ones, and may have been replaced without knowing it.
+    /// Partitions whose local replicas have rejected a new member, and may have missed their own replacement.
     pub doubted: RefCell<BTreeSet<PartitionId>>,
-    /// Partitions whose members here were dropped lately. Orders to make them may still be on their way.
+    /// Recently dropped partitions, whose create commands may still be in flight.
     pub dropped: RefCell<BTreeSet<(PartitionId, Generation)>>,
-    /// Groups that begin here with content, as long as that takes.
+    /// Restores in progress.
     pub foundings: Foundings,
     /// The last frame that became durable, and when this was first noticed.
     progress: Cell<(u64, Time)>,
@@ -78,7 +77,7 @@ impl<D: Disk, R: Runtime> Drop for Shard<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
-    /// Takes up the partitions that recovery found.
+    /// Opens the partitions that recovery found.
     ///
     /// # Errors
     /// If the recorded description of a partition is malformed: the log is of another version, or wrong.
@@ -88,7 +87,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         config: CoreConfig,
         recovery: &Recovery,
     ) -> Result<Shard<D, R>, OpenError> {
-        // If the log held nothing, the core has never supported anybody.
+        // With an empty WAL, the core has never granted a lease.
         let unclean = recovery.frames > 0;
         let witness = Witness::new(engine.run(), !unclean, &engine.memo());
         let hub = Rc::new(Hub::new(runtime.clone(), config, recovery.life, unclean, witness));
@@ -147,12 +146,12 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.is_disk_full()
     }
 
-    /// The version in which the log of this core is written.
+    /// The format version of this core's WAL.
     pub fn log_version(&self) -> u16 {
         self.core.engine.log_version()
     }
 
-    /// Has the log go on in the latest version, for good.
+    /// Permanently upgrades the WAL to the latest format version.
     ///
     /// # Errors
     /// Those of [`Engine::adopt_log_version`].
@@ -165,12 +164,12 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.statistics()
     }
 
-    /// What checkpoints have done.
+    /// Flush and checkpoint counters.
     pub fn checkpoints(&self) -> MergeCounts {
         self.core.engine.merge_counts()
     }
 
-    /// What scrubs have done and found.
+    /// Scrub counters.
     pub fn scrub_counts(&self) -> ScrubCounts {
         self.core.engine.scrub_counts()
     }
@@ -185,13 +184,13 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.transfers.installed()
     }
 
-    /// Takes in a message of another core.
+    /// Handles a message from another core.
     pub fn receive(&self, from: Place, message: CoreMessage) {
         self.core.receive(from, message);
     }
 
-    /// Creates a partition with one copy, here, as its stored catalogue row says; durable when it returns. If it is
-    /// here already under this generation, it is left as it is.
+    /// Creates a single-replica partition from its stored catalogue row; durable on return. Does nothing if this
+    /// generation already exists.
     ///
     /// # Errors
     /// See [`CreateError`].
@@ -201,9 +200,9 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.create_member(id, stored_row, &[seat], SOLE_MEMBER).await
     }
 
-    /// Creates a member of a group: a founder, or one that a later swap will bring in. Durable when it returns. If it
-    /// is here already under this generation, or a later one is, or what splits have made of it, that is left as it is.
-    /// If the shard still has the copy of a member that was replaced, the new one goes on with it.
+    /// Creates a replica: an initial member, or one that a later swap will admit. Durable on return. Does nothing if it
+    /// already exists in this generation, or a later member or a descendant does. If the shard still has a replaced
+    /// member's data, the new replica reuses it.
     ///
     /// # Errors
     /// See [`CreateError`].
@@ -223,7 +222,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         }
         self.make_way(&row, founders, member).await?;
         if self.core.is_here(&row, member)? || self.core.is_outlived(&row) {
-            // A half is here before the record of its split is durable.
+            // A child exists before its split record is durable.
             self.core.engine.until_written().await.map_err(PartitionError::from)?;
             return Ok(());
         }
@@ -252,9 +251,9 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         Ok(())
     }
 
-    /// Drops a partition and what it holds; durable when it returns. Does nothing if the partition is not here. If the
-    /// order names a member, only that one is dropped: an order that comes late never harms a newer copy. Generation 0
-    /// stands for whichever is here: whoever deletes a partition that was to be split does not know that of the halves.
+    /// Drops a partition and its data, if present; durable on return. If a member is given, only that one is dropped,
+    /// so a late command never harms a newer replica. Generation 0 matches any, because a caller deleting a splitting
+    /// partition does not know the children's.
     ///
     /// # Errors
     /// As [`Shard::create`].
@@ -285,8 +284,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let partition = self.partition(id, generation).filter(|here| is_meant(Some(here.member())));
         let Some(partition) = partition else { return Ok(()) };
         partition.release_others();
-        // From here on it answers nobody, and writes that wait for a latch are turned away. It stays in the map until
-        // the drop is durable, so that a drop which the log refused can be repeated.
+        // From here on it serves nothing, and writes waiting for a latch are rejected. It stays in the map until the
+        // drop is durable, so that a drop rejected by the WAL can be retried.
         partition.life.close();
         let dropped = self.core.engine.drop_partition(id, generation);
         if self.core.engine.generation(id).is_none() {
@@ -304,17 +303,17 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.led().iter().filter(|partition| partition.hand_over()).count()
     }
 
-    /// Whether a node that shares groups with this one has been silent for a while: it is away, or its log is stuck.
+    /// Whether a peer node has stopped sending heartbeats, because it is down or its WAL is stuck.
     pub fn is_silent(&self, node: NodeId) -> bool {
         self.core.hub.peers.is_silent(node)
     }
 
-    /// Turns away new requests and lets every watcher go, so that requests under way end.
+    /// Rejects new requests and wakes all waiters, so that in-flight requests end.
     pub fn close(&self) {
         self.core.all().iter().for_each(|partition| partition.life.close());
     }
 
-    /// Why the shard cannot go on, if so.
+    /// The shard's fatal error, if any.
     pub fn failure(&self) -> Option<Stopped> {
         let engine = &self.core.engine;
         let log = engine.log_failure().map(Stopped::from);
@@ -329,8 +328,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
-    /// What must be known of a partition besides its items, whether its copy is whole or not. Nothing if its log has
-    /// ended: a start finds its halves in the last entry, which must stay in the log until they are here.
+    /// A partition's encoded non-item state, even if its replica is broken. `None` if its log has ended: recovery finds
+    /// the children in the split entry, which must stay in the WAL until they exist.
     pub fn state_of(&self, id: PartitionId) -> Option<Rc<[u8]>> {
         match self.partitions.borrow().get(&id) {
             Some(partition) if partition.splitter().has_ended() => None,
@@ -339,7 +338,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
     }
 
-    /// All partitions, for a walk during which others may come and go.
+    /// A copy of the partition list, safe to iterate while it changes.
     pub fn all(&self) -> Vec<Rc<Partition<D, R>>> {
         let mut all: Vec<_> = self.partitions.borrow().values().cloned().collect();
         all.sort_by_key(|partition| partition.row().id);
@@ -381,7 +380,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     fn tick(&self) {
         for core in self.hub.peers.lapsed() {
             self.hub.peers.witness.borrow_mut().write_soon();
@@ -389,7 +388,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
         let due = self.hub.timers.due(self.hub.now());
         if due.is_empty() {
-            // By now every group that wants to elect a leader has said so, and the right ones begin.
+            // All candidates are queued by now, so elections start in priority order.
             self.tell_time(self.hub.timers.electing(self.hub.now()), |_| true);
         }
         self.tell_time(due, |partition| {
@@ -424,7 +423,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
     }
 
-    /// Tells groups that their time has come, unless they have to wait longer.
+    /// Ticks these groups, unless they must keep waiting.
     fn tell_time(&self, ids: Vec<PartitionId>, may_go_on: impl Fn(&Partition<D, R>) -> bool) {
         for id in ids {
             let _attribution = Attribution::enter(id);
@@ -448,7 +447,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
     }
 
-    /// Whether the log of this core makes progress: while its disk is stuck it must not ask for support.
+    /// Whether this core's WAL is making progress. With a stuck disk it must not renew leases.
     fn log_moves(&self) -> bool {
         let statistics = self.engine.statistics();
         let (now, (durable, since)) = (self.hub.now(), self.progress.get());
@@ -461,7 +460,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 }
 
-/// Does what is due whenever its time comes, until the shard is gone.
+/// The timer task. Runs until the shard is gone.
 async fn keep_time<D: Disk, R: Runtime>(core: Weak<Inner<D, R>>, hub: Rc<Hub<R>>) {
     while !hub.timers.is_closed() {
         let due = hub.timers.next_due(hub.now(), hub.peers.support_due());
@@ -470,7 +469,7 @@ async fn keep_time<D: Disk, R: Runtime>(core: Weak<Inner<D, R>>, hub: Rc<Hub<R>>
             let Some(core) = core.upgrade() else { return };
             core.tick();
             drop(core);
-            // Other tasks get their turn, however many groups want to be told the time.
+            // Yield to other tasks, however many groups are due.
             hub.runtime.sleep(TURN_PAUSE).await;
             continue;
         }
@@ -483,7 +482,7 @@ async fn keep_time<D: Disk, R: Runtime>(core: Weak<Inner<D, R>>, hub: Rc<Hub<R>>
     }
 }
 
-/// Checkpoints partitions when the tables or the log need it, until the shard is gone. `first` are due at once.
+/// Checkpoints partitions under memtable or WAL pressure, until the shard is gone. `first` are due immediately.
 async fn keep_room<D: Disk, R: Runtime>(
     core: Weak<Inner<D, R>>,
     engine: Engine<D, R>,

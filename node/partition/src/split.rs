@@ -1,16 +1,16 @@
-//! The last entry of a partition that is split: its members, and the halves that go on in its place.
+//! The split entry, which ends a partition's log: its final membership and its two children.
 //!
-//! Everything that a member needs to begin its halves stands here, so whoever has the entry needs nobody else. The
-//! halves are founded by the present members, under new numbers and in an order of their own.
+//! It has everything a replica needs to start the children on its own. Their initial members are the current members,
+//! renumbered and in their own order.
 //!
 //! ```text
-//! split   membership (`format/membership.rs`), then for each half, the left one first: its catalogue row as a stored item, behind
-//!         its length u32
+//! split   membership (`format/membership.rs`), then for each child, left first: length u32 and its catalogue row as a
+//!         stored item
 //! ```
 //!
-//! Two leaders in turn may propose splits into the same ids, behind different writes. The halves of the two have
-//! different generations: the lower 32 bits of the checksum that the entry would have if these were 0. So a half that
-//! is heard of says which entry was chosen.
+//! Successive leaders may propose splits into the same ids after different writes. Their children have different
+//! generations: the low 32 bits of the checksum that the entry would have with generations of 0. A child's generation
+//! thus identifies the chosen entry.
 
 pub(crate) mod children;
 pub(crate) mod lineage;
@@ -22,16 +22,16 @@ use crate::shard::recovery::parse_row;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, MemberId, PartitionId, encode_item};
 
-/// What such an entry says.
+/// The contents of a split entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Split {
-    /// The members, for the last time.
+    /// The final membership.
     pub members: Membership,
-    /// The left half and the right half.
+    /// The left and right child.
     pub halves: [Half; 2],
 }
 
-/// A partition that begins with a split.
+/// A child partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Half {
     pub row: PartitionRow,
@@ -39,7 +39,7 @@ pub(crate) struct Half {
     pub stored: Vec<u8>,
 }
 
-/// The row of a partition, from the description that its shard keeps; nothing if that cannot be read.
+/// Decodes a partition's row from its bootstrap record; `None` if that is unreadable.
 pub fn row_of(meta: &[u8]) -> Option<PartitionRow> {
     parse_row(&Charter::decode(meta)?.row).ok()
 }
@@ -51,13 +51,12 @@ impl From<PartitionRow> for Half {
 }
 
 impl Split {
-    /// The halves' ids and generations.
+    /// The children's ids and generations.
     pub fn ids(&self) -> [(PartitionId, Generation); 2] {
         self.halves.each_ref().map(|half| (half.row.id, half.row.generation))
     }
 
-    /// Whether this is the end of that partition. The halves find the entry too when they look for what came before
-    /// them.
+    /// Whether this entry ends the given partition. The children also find it in their inherited log.
     pub fn ends(&self, id: PartitionId) -> bool {
         self.halves[0].row.parent == Some(id)
     }
@@ -74,7 +73,7 @@ impl Split {
             Some(Half { row: parse_row(&stored).ok()?, stored })
         };
         let halves = [half()?, half()?];
-        // They are founded by the same members, numbered from 1.
+        // Their initial members are the same, renumbered from 1.
         let numbers = || (1..).take(members.places.len()).map(MemberId);
         let is_founded = |half: &Half| half.row.founders.iter().map(|founder| founder.member).eq(numbers());
         halves.iter().all(is_founded).then_some(Split { members, halves })

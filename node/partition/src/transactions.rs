@@ -1,9 +1,8 @@
-//! Transactions in one partition: prepared, finished, or made at once if all their items are here. Also items that are read
-//! together.
+//! The transaction participant: prepare, finish, single-partition commits and transactional reads.
 //!
 //! ```text
-//! several partitions   prepare ── rows with the new items, locks ── decision ── finish ── items, with all that follows
-//! one partition        prepare ── items, with all that follows
+//! several partitions   prepare ── prepared rows and locks ── decision ── finish ── items and derived rows
+//! one partition        prepare ── items and derived rows
 //! ```
 
 pub(crate) mod absent_keys;
@@ -26,24 +25,24 @@ use evenkeel_model::{Ballot, StoredHeader, Timestamp};
 use locks::Locks;
 use std::cell::Cell;
 
-/// Most items of one request that are read at the same time.
+/// Maximum concurrent item reads per request.
 const READS_AT_ONCE_MAX: usize = 16;
-/// Most memory for items that one answer shows. As they are stored, they take a little more than by DynamoDB's rules.
+/// Maximum item bytes per response. Stored items are slightly larger than by DynamoDB's rules.
 const TOGETHER_BYTES_MAX: usize = 2 * TRANSACTION_BYTES_MAX;
 
 /// Actions of a transaction on items of one partition.
 pub struct Preparation<'a> {
-    /// The number of this attempt.
+    /// The id of this attempt.
     pub transaction: u128,
-    /// By the coordinator's clock; greater than all that it has heard of.
+    /// The coordinator's timestamp, above all that it has seen.
     pub time: Timestamp,
-    /// Whether these are all actions, so that what holds is written at once.
+    /// Whether these are all the actions, so that they commit immediately if their conditions hold.
     pub is_alone: bool,
-    /// The name by which a repeated request is known, and a hash of its actions.
+    /// The request's idempotency token, and a hash of its actions.
     pub request: (u128, u64),
     /// Whether the first action of the request is among them.
     pub has_first: bool,
-    /// The actions, each on another key.
+    /// The actions, on distinct keys.
     pub actions: Vec<Action<'a>>,
 }
 
@@ -51,67 +50,66 @@ pub struct Preparation<'a> {
 pub struct Action<'a> {
     /// The encoded key.
     pub key: &'a [u8],
-    /// What becomes of the item; nothing for a check.
+    /// The write; `None` for a condition check.
     pub change: Option<Change<'a>>,
     /// The condition that the present item must meet.
     pub condition: Option<ConditionView<'a>>,
-    /// Whether a failed condition is to be answered with the item that failed it. If the table has indexes, a write that is
-    /// carried out is answered with the item before too.
+    /// Whether to return the current item if the condition fails. If the table has indexes, a successful write also
+    /// returns the old item.
     pub return_old_on_failure: bool,
 }
 
-/// What has become of them.
+/// The outcome of a prepare.
 #[derive(Clone, Debug)]
 pub enum PreparedAs {
-    /// The items wait for the decision. There is one finding for each action, in order; none if they had been prepared
-    /// before.
+    /// Prepared. Has one result per action, in order, or none for a duplicate prepare.
     Ready(Vec<Finding>),
-    /// Everything is written. With the same findings.
+    /// Committed, with the same results.
     Done(Vec<Finding>),
-    /// The request was carried out before.
+    /// The request was already committed.
     Before,
-    /// A request of this name with other actions was.
+    /// The token was already used with different actions.
     OtherRequest,
-    /// The request is under way.
+    /// The request is in progress.
     InProgress,
-    /// Nothing is prepared. There is one finding for each action, in order.
+    /// Rejected, with one result per action, in order.
     Refused(Vec<Finding>),
-    /// The time does not suit; it should be a little above this one.
+    /// The timestamp is rejected; retry slightly above this one.
     OtherTime(Timestamp),
     /// Not all keys are here any more, or one entry cannot hold it all.
     Apart,
 }
 
-/// What there is to say of an action.
+/// The result of an action.
 #[derive(Clone, Debug)]
 pub struct Finding {
     /// What is wrong with it, if anything is.
     pub kind: FaultKind,
-    /// The item before, if [it is to be told](Action::return_old_on_failure) and there is one. The last ones are left out if
-    /// all of them are too large for an answer.
+    /// The old item, if requested by `Action::return_old_on_failure` and present. The last ones are omitted if the
+    /// response would be too large.
     pub old: Option<Image>,
     /// The size by which the action is charged.
     pub bytes: u64,
 }
 
-/// Why an action cannot be carried out.
+/// Why an action fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FaultKind {
-    /// It can.
+    /// It succeeds.
     None,
     /// Its condition does not hold.
     ConditionFailed,
-    /// Another transaction is under way for its item.
+    /// Another transaction has locked its item.
     Conflict,
-    /// It cannot be made of the present item, for this reason.
+    /// It is invalid for the current item, for this reason.
     Invalid(String),
-    /// There would be too much data with its partition key.
+    /// The item collection would exceed its limit.
     CollectionFull,
-    /// The key of an index would be empty, in these words.
+    /// An index key would be empty; holds the error message.
     EmptyIndexKey(String),
 }
 
-/// Items that were read together.
+/// The result of a transactional read.
 #[derive(Clone, Debug, Default)]
 pub struct Together {
     /// Whether nothing was applied between the first read and the last.
@@ -126,11 +124,11 @@ component! {
 }
 
 impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
-    /// The items of several keys, strongly consistent. If this is done twice in all partitions that have some, and nothing was
-    /// written meanwhile, these are all items as of one moment.
+    /// Reads several keys with strong consistency. Two rounds over all involved partitions without an intervening write
+    /// form a consistent snapshot.
     ///
     /// # Errors
-    /// [`ReadError::Conflict`] if a transaction is under way for one of them, [`ReadError::TooMuch`]; others as in
+    /// [`ReadError::Conflict`] if a transaction has locked one of them, [`ReadError::TooMuch`], or as for
     /// [`crate::Partition::get`].
     pub async fn get_together(self, keys: &[&[u8]]) -> Result<Together, ReadError> {
         self.partition.count_request();
@@ -145,7 +143,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         Ok(Together { is_steady, items })
     }
 
-    /// The version of an item, and the item if there is one. `shown_bytes` is the size of all that are read together.
+    /// A key's version and its item, if any. `shown_bytes` is the running size of the transactional read.
     async fn get_versioned(
         self,
         key: &[u8],
@@ -159,7 +157,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if self.locks.hides(key, applied) {
             return Err(ReadError::Conflict);
         }
-        // A delete that is not applied yet must not pass for the one because of which there is no item.
+        // An unapplied delete must not be taken as the cause of the item's absence.
         let last_delete = self.locks.last_delete().min(applied);
         // Cached before the read, so that a delete applied during the read evicts it.
         let absent_since = self.hub().absent_keys.borrow_mut().version(self.id(), term, key, last_delete);
@@ -177,15 +175,15 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }
     }
 
-    /// Waits until everything is chosen that this leader has proposed in this reign, and until it is sure to lead. Answers
-    /// that let others rely on what is not here wait for this.
+    /// Waits until all proposals of this term are chosen and the lease is held. Required before any response that
+    /// asserts absence.
     async fn all_settled(self, reign: u64) -> Result<(), WriteError> {
         let end = self.partition.group.borrow().replica.end().slot;
         self.partition.settled(Some(end), reign).await
     }
 
-    /// The rows by which a repeated request is known for a while: its name, behind the item of its first action, and when that
-    /// is due.
+    /// The rows that deduplicate a request for a while: its token, stored after the first action's item, and the
+    /// token's TTL row.
     fn name_rows(self, first: &[u8], (token, hash): (u128, u64)) -> Vec<(Vec<u8>, Vec<u8>)> {
         let name = self.name_key(first, token);
         let at_ms = self.hub().wall_ns() / 1_000_000 + TOKENS_KEPT_MS;
@@ -193,7 +191,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         vec![(name, aside_image(&hash.to_le_bytes())), (due, aside_image(&[]))]
     }
 
-    /// The key of the row that has the name of a request.
+    /// The key of a request's token row.
     fn name_key(self, first: &[u8], token: u128) -> Vec<u8> {
         match self.errs(mistakes::TOKEN_LEFT_BEHIND) {
             true => self.partition.margin.key(Aside::Token, &token.to_be_bytes()),

@@ -1,7 +1,7 @@
-//! What is due: items that have expired, and names of transactions that nobody needs any more.
+//! TTL: deletes expired items and transaction tokens.
 //!
-//! Rows in the margin say when, in the order of time. They are only a hint: what becomes of an item is decided by its
-//! newest image, under its latch. A split leaves them in the left half, also those of items that are in the right one.
+//! System rows list expiry times in order. They are only hints: an item's newest image decides, under its latch. A
+//! split leaves them all in the left child, including those of the right child's items.
 
 pub(crate) mod backfill;
 
@@ -20,12 +20,12 @@ use evenkeel_model::{ArchivedAttributeValue, ItemView, Number, Slot, StoredHeade
 use evenkeel_storage::RangeQuery;
 use std::rc::Rc;
 
-/// Items whose time was longer ago do not expire: DynamoDB takes that for a mistake. Five years, in milliseconds.
+/// As in DynamoDB, a TTL further in the past is treated as an error and ignored. Five years, in milliseconds.
 pub(crate) const DUE_SINCE_MS_MAX: u64 = 5 * 365 * 24 * 3600 * 1000;
-/// Most bytes of items that one entry deletes: a stream keeps them in it.
+/// Maximum item bytes deleted per entry, which includes them if there is a stream.
 const ENTRY_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// Something that is to be deleted. The order is that of time.
+/// A row scheduled for deletion, ordered by time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Due {
     /// When, in milliseconds since the Unix epoch.
@@ -34,35 +34,35 @@ pub struct Due {
     pub key: Vec<u8>,
 }
 
-/// What was done about what was due.
+/// The result of a sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Swept {
     /// How many items have expired.
     pub expired: usize,
-    /// What comes next, whether it is due or not.
+    /// The next scheduled row, expired or not.
     pub next: Option<Due>,
-    /// Keys of rows of the ledger that are due: their transactions must be finished first.
+    /// Keys of expired ledger rows, whose transactions must be finished first.
     pub ledger: Vec<Vec<u8>>,
-    /// Whether something that was due could not be deleted yet.
+    /// Whether an expired row could not be deleted yet.
     pub is_left: bool,
 }
 
-/// What becomes of something that was to be deleted.
+/// The sweep action for a scheduled row.
 enum Fate {
-    /// It is not there, or not due.
+    /// It is absent or has not expired.
     Gone,
     /// It cannot be deleted now.
     Stays,
     /// The item has expired.
     Expires(Image),
-    /// The same, and the transaction that it decides has to be finished first.
+    /// A ledger row has expired, and its transaction must be finished first.
     Settles,
-    /// The name of a transaction is not needed any more.
+    /// A transaction token has expired.
     Forgotten,
 }
 
 impl Due {
-    /// The key of the row that says so.
+    /// The key of its TTL row.
     pub(crate) fn row(&self, margin: &Margin) -> Vec<u8> {
         due_key(margin, self.at_ms, &self.key)
     }
@@ -74,7 +74,7 @@ impl Due {
     }
 }
 
-/// The key of the row that says when something is due, in milliseconds since the Unix epoch.
+/// The key of a TTL row, for a time in milliseconds since the Unix epoch.
 pub(crate) fn due_key(margin: &Margin, at_ms: u64, key: &[u8]) -> Vec<u8> {
     margin.key(Aside::Due, &[&at_ms.to_be_bytes()[..], key].concat())
 }
@@ -85,7 +85,7 @@ pub(crate) fn due_ms(item: &ItemView<'_>, attribute: &str) -> Option<u64> {
     let ttl = ttl_of(item, attribute)?;
     match u64::try_from(&ttl) {
         Ok(seconds) => seconds.checked_mul(1000),
-        // The extra millisecond makes a change to a whole TTL always write a due row: the old value may have none.
+        // The extra millisecond makes a change to an integer TTL always write a TTL row: the old value may have none.
         Err(_) => round_up_fraction(&ttl)?.checked_mul(1000)?.checked_add(1),
     }
 }
@@ -106,7 +106,7 @@ fn round_up_fraction(number: &Number) -> Option<u64> {
     number.to_string().split_once('.')?.0.parse::<u64>().ok()?.checked_add(1)
 }
 
-/// Until when the name of a transaction is kept, in milliseconds since the Unix epoch.
+/// When a transaction token expires, in milliseconds since the Unix epoch.
 pub(crate) fn kept_until_ms(token: StoredHeader) -> u64 {
     token.timestamp.0 / 1_000_000 + TOKENS_KEPT_MS
 }
@@ -117,14 +117,14 @@ component! {
 }
 
 impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
-    /// Whether anything here may be due at some time.
+    /// Whether any row here may have an expiry time.
     pub fn may_have_due(self) -> bool {
         let expires = self.work.newest().is_some_and(|task| task.table.duties.expiry.is_some());
         expires || self.partition.group.borrow().meta.kept.standing.has_tokens
     }
 
-    /// Deletes what was due before `now_ms`, in milliseconds since the Unix epoch, but no more than `most` rows, and
-    /// nothing that comes before `from`. Chosen when it returns.
+    /// Deletes up to `most` rows, starting at `from`, that expired before `now_ms`, in milliseconds since the Unix
+    /// epoch. Chosen on return.
     ///
     /// # Errors
     /// See [`WriteError`].
@@ -167,7 +167,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         Ok(swept)
     }
 
-    /// What is to be deleted here, from something on.
+    /// The scheduled rows, starting at `from`.
     async fn due_from(self, from: &Due, most: usize) -> Result<Vec<Due>, ReadError> {
         let (_, upper) = self.partition.margin.rows(Aside::Due);
         let (lower, upper) = (from.row(&self.partition.margin), Some(upper));
@@ -176,7 +176,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         Ok(page.items.iter().filter_map(|(key, _)| Due::parse(&self.partition.margin, key)).collect())
     }
 
-    /// What becomes of something whose latch is held.
+    /// Decides the action for a latched row.
     async fn fate(self, due: &Due, key: &Rc<[u8]>, now_ms: u64) -> Result<Fate, WriteError> {
         if !self.partition.row.owns(key) {
             return Ok(Fate::Gone);
@@ -206,8 +206,8 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         })
     }
 
-    /// Nothing is due here, as of a slot. So there are no names of transactions either, unless a walk may still find
-    /// some, and the log should say so. Yields whether that has to be looked at again.
+    /// Called when nothing is scheduled as of a slot. Logs that there are no transaction tokens either, unless a
+    /// backfill may still find some. Returns whether to check again.
     async fn forget_tokens(self, reign: u64, applied: Slot) -> Result<bool, WriteError> {
         if !self.partition.locks.standing().has_tokens {
             return Ok(false);

@@ -1,8 +1,7 @@
 //! The acceptor: promises and votes.
 //!
-//! A vote is a statement about a prefix: "my durable log equals the log of this ballot's leader up to this
-//! slot". A member only votes if its log has the entry before the first one received. The checksum of that
-//! entry covers everything before it.
+//! A vote covers a prefix: "my durable log matches that of this ballot's leader up to this slot". A member votes only
+//! if it has the entry preceding the received ones, whose checksum covers the whole prefix.
 
 use crate::configuration::{Configuration, MemberId};
 use crate::election::Following;
@@ -36,8 +35,7 @@ impl Replica {
             return;
         }
         if self.log.configuration().has_removed(from) {
-            // The sender does not know that it was removed. Promising it anything would only disturb the
-            // members.
+            // The sender does not know that it was removed. A promise would only disrupt the group.
             let (base, configuration) = (self.log.chosen(), *self.log.configuration());
             self.send(step, from, Message::Begin { ballot, base, configuration });
             return;
@@ -66,9 +64,8 @@ impl Replica {
         }
     }
 
-    /// This member's answer in phase 1 to a candidate whose log is chosen up to `theirs`. The entries begin
-    /// behind the later of the two chosen anchors. If that is the candidate's and this log does not hold
-    /// it, none of its entries can be useful.
+    /// The phase 1 response to a candidate whose log is chosen up to `theirs`. It carries the entries after the later
+    /// of the two chosen anchors. If that is the candidate's and this log lacks it, no local entry is useful.
     pub(crate) fn promise(&self, ballot: Ballot, theirs: Anchor) -> Message {
         let chosen = self.log.chosen();
         let after = if theirs.slot > chosen.slot { theirs } else { chosen };
@@ -116,8 +113,7 @@ impl Replica {
         }
     }
 
-    /// The leader has sent something, but this member cannot bind itself yet. It still has no reason to
-    /// stand for election.
+    /// Records contact from a leader to which this member cannot bind yet, so that it does not start an election.
     fn hear<F: Facts>(&mut self, step: &Step<'_, F>) {
         if let Some(following) = self.following() {
             following.hear();
@@ -158,9 +154,9 @@ impl Replica {
         }
     }
 
-    /// Accepts entries that follow `after`, an entry that both logs have. It writes only what is new: the
-    /// ballot, and the entries from the first different one on. The old entry there and all behind it are
-    /// replaced: if one of them had been chosen, this leader would have adopted it.
+    /// Accepts the entries following `after`, which both logs share. Persists only the ballot and the entries from the
+    /// first mismatch on. The conflicting suffix is replaced: had any of it been chosen, this leader would have adopted
+    /// it.
     pub(crate) fn accept<F: Facts>(
         &mut self,
         step: &mut Step<'_, F>,
@@ -207,14 +203,14 @@ impl Replica {
             let before = *self.log.configuration();
             self.choose(step, chosen.slot);
             if self.log.configuration().version != before.version {
-                // A leader may learn from its predecessor that the swap it is repeating is chosen.
+                // A leader may learn from its predecessor that the swap it is re-proposing is chosen.
                 self.on_swapped(step, &before);
             }
         }
     }
 
-    /// The sender's log begins later than this member's ends. A log replica has no tree to fill, so it
-    /// begins there too. A member with a tree needs the snapshot.
+    /// The sender's log starts after this member's ends. A log replica simply restarts its log there; a storage replica
+    /// needs a snapshot.
     pub(crate) fn on_begin<F: Facts>(
         &mut self,
         step: &mut Step<'_, F>,
@@ -231,8 +227,8 @@ impl Replica {
             self.follow_leader(step, ballot);
             self.hear(step);
         }
-        // The base is chosen, whoever says so; only the answer depends on the ballot. A member that holds it
-        // lacks nothing before it.
+        // The base is chosen regardless of the sender; only the response depends on the ballot. A member that has it
+        // has the whole prefix.
         self.on_commit(step, base);
         let useful = base.slot > self.log.chosen().slot;
         if useful && self.has_tree() {
@@ -291,9 +287,9 @@ impl Replica {
         }
     }
 
-    /// Whether this member must not promise `ballot`, because it is bound to a leader that its core
-    /// supports. That does not protect a leader from itself: its next campaign shows that its last ballot
-    /// is over. The only member of a group promises nothing, because nobody else can lead.
+    /// Whether this member must reject `ballot` because it is bound to a leader that its core supports. That leader is
+    /// exempt: its new campaign proves that its old ballot has ended. A sole member rejects all ballots, since no other
+    /// can lead.
     fn bound_against<F: Facts>(&self, step: &Step<'_, F>, ballot: Ballot) -> bool {
         match &self.role {
             Role::Leading(_) => self.holds_lease(step),
@@ -304,8 +300,8 @@ impl Replica {
         }
     }
 
-    /// Whether this member is bound to a leader that its core has supported without a lapse since. A leader
-    /// that a chosen swap has removed binds nobody: it has stopped leading, or lost its lease before.
+    /// Whether this member is bound to a leader that its core has supported continuously since. A binding to a leader
+    /// removed by a chosen swap is void: it has stepped down or already lost its lease.
     pub(crate) fn bound_live<F: Facts>(&self, step: &Step<'_, F>) -> bool {
         let Binding { ballot, epoch } = self.bound;
         let leader = MemberId(ballot.replica);
@@ -314,7 +310,7 @@ impl Replica {
         bound && given.live(step.now) && !self.log.configuration().has_removed(leader)
     }
 
-    /// Sets the time to act if no leader is heard; none is needed while this member is bound to one.
+    /// Arms the election timer, which is not needed while this member is bound to a leader.
     pub(crate) fn wait_for_leader<F: Facts>(&mut self, step: &Step<'_, F>) {
         self.wake = if self.bound_live(step) { None } else { Some(step.now.after(self.patience_ns(step))) };
     }

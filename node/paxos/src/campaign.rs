@@ -1,14 +1,12 @@
-//! Phase 1: a candidate collects promises, determines the log that it must adopt, and fetches the parts
-//! that it lacks.
+//! Phase 1: a candidate collects promises, determines the log to adopt and fetches what it lacks.
 //!
-//! The log to adopt is determined slot by slot. Behind the greatest chosen anchor, the entry with the
-//! greatest ballot wins, and logs that do not continue from it are left behind. (The greatest ballot
-//! decides, not the longest log: an entry of an older ballot that a later leader did not adopt was never
-//! chosen.) Another log may continue where the winner's ends. An entry of an older ballot may still have
-//! been chosen there, if the later leader had only begun to repeat it.
+//! The log is determined slot by slot. After the highest chosen anchor, the entry with the highest ballot wins, and
+//! logs that diverge from it are discarded. Ballot beats length because an older entry that a later leader did not
+//! adopt was never chosen. Another log may extend the winner's: an older-ballot entry there may be chosen, if the later
+//! leader had not finished re-proposing.
 //!
-//! This log also determines which members must have promised: those of its last chosen configuration, and
-//! those of a swap at its end. Newly discovered members are asked too.
+//! The adopted log also determines the required quorums: one of its last chosen configuration, and one of any pending
+//! swap. Newly discovered members are sent a prepare too.
 
 use crate::configuration::{Configuration, MemberId};
 use crate::entry::{Anchor, EntryKind, Vote};
@@ -26,7 +24,7 @@ pub(crate) struct Campaign {
     written: Token,
     asked: Vec<MemberId>,
     promises: Vec<Promised>,
-    /// The leader that a member is bound to which has refused, and which this candidate does not probe.
+    /// The leader to which a rejecting member is bound, if this candidate does not probe it.
     binder: Option<Ballot>,
     /// Set when phase 1 is won: the log that is being fetched.
     adopting: Option<Adoption>,
@@ -64,7 +62,7 @@ impl Campaign {
 }
 
 impl Replica {
-    /// Begins a campaign, unless this member may not.
+    /// Starts a campaign, if this member is eligible.
     pub(crate) fn campaign<F: Facts>(&mut self, step: &mut Step<'_, F>) {
         let Some(ballot) = self.next_ballot(step) else { return };
         self.promised = ballot;
@@ -84,8 +82,8 @@ impl Replica {
         self.ask(step, self.log.configuration().ids().iter().copied().chain(ids(&pending)).collect());
     }
 
-    /// Asks the members that have not been asked yet. The messages wait until this member's own promise is
-    /// durable: a candidate that forgot its ballot might use it again for something else.
+    /// Sends prepares to members not yet contacted, once the candidate's own promise is durable. Otherwise it could
+    /// reuse the ballot after a crash.
     fn ask<F: Facts>(&mut self, step: &mut Step<'_, F>, members: Vec<MemberId>) {
         let chosen = self.log.chosen();
         let (me, generation) = (self.id(), self.generation);
@@ -185,8 +183,7 @@ impl Replica {
         self.send(step, source, Message::Fetch { ballot, after, upto });
     }
 
-    /// Takes a part of the log to adopt. It is accepted under the candidate's own ballot, like everything
-    /// that a leader proposes.
+    /// Handles a fetched part of the adopted log, accepting it under the candidate's ballot like any proposal.
     pub(crate) fn on_entries<F: Facts>(
         &mut self,
         step: &mut Step<'_, F>,
@@ -202,7 +199,7 @@ impl Replica {
         let entries = &entries[..entries.len().min(wanted)];
         self.accept(step, ballot, after.slot, entries, self.log.chosen().slot);
         self.wake = Some(step.now.after(step.facts.settings().election_round_ns));
-        // The candidate's log may continue behind these entries, with others that the rest will replace.
+        // The candidate's log may still have a suffix that later parts will replace.
         let have = Slot(after.slot.0 + entries.len() as u64);
         if self.log.end() == adoption.end {
             self.choose(step, adoption.chosen.slot);
@@ -221,7 +218,7 @@ impl Replica {
         }
     }
 
-    /// A ballot was refused. If somebody has promised a greater one, it is useless to continue.
+    /// Handles a rejected ballot. Gives up if a member has promised a higher one.
     pub(crate) fn on_nack<F: Facts>(
         &mut self,
         step: &mut Step<'_, F>,
@@ -246,8 +243,8 @@ impl Replica {
         }
     }
 
-    /// A leader that has promised this candidate leads no longer. If a member is still bound to it, it is asked to release
-    /// that member, as it would be in answer to a probe.
+    /// A leader that has promised this candidate has stepped down. If a member is still bound to it, requests the
+    /// release, as after a probe.
     fn have_released<F: Facts>(&mut self, step: &mut Step<'_, F>) {
         let Some(Campaign { ballot, promises, binder, .. }) = self.campaigning() else { return };
         let has_promised =
@@ -307,8 +304,7 @@ fn adopt<F: Facts>(_step: &Step<'_, F>, own: &Promised, promises: &[Promised]) -
 }
 
 impl Promised {
-    /// The entries behind an anchor that is not before the log's beginning; `None` if the log does not hold
-    /// the anchor.
+    /// The entries after `anchor`, which must not precede the log's start; `None` if the log lacks it.
     fn behind(&self, anchor: Anchor) -> Option<&[Vote]> {
         if anchor == self.after {
             return Some(&self.entries);

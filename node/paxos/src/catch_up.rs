@@ -1,8 +1,7 @@
-//! Closes gaps: entries that a member lacks are read from a log and sent to it, or it is told to begin
-//! anew.
+//! Catch-up: sends a member its missing entries, or has it restart its log at a later slot.
 //!
-//! Two logs are only known to be equal without comparison up to a chosen slot, so every catch-up begins at
-//! one. The shell reads entries that are not in memory ([`Action::Load`]).
+//! Only chosen prefixes are known to match without comparison, so catch-up always starts at a chosen slot. The shell
+//! reads entries that are not in memory ([`Action::Load`]).
 
 use crate::configuration::{Configuration, MemberId};
 use crate::entry::{Anchor, Vote};
@@ -13,8 +12,7 @@ use crate::settings::Facts;
 use evenkeel_model::{Ballot, Slot};
 
 impl Replica {
-    /// A follower could not join the entries it was sent: the leader starts again behind the last slot that
-    /// the follower knows to be chosen.
+    /// A follower could not append the entries: the leader resends from after the follower's last chosen slot.
     pub(crate) fn on_behind<F: Facts>(
         &mut self,
         step: &mut Step<'_, F>,
@@ -76,7 +74,7 @@ impl Replica {
             let peer = &mut leading.peers[at];
             peer.loading = false;
             if peer.sent != after.slot {
-                // The member lacks something else by now: reading the log takes time.
+                // The member's position changed while the log was being read.
                 self.supply_member(step, to);
                 return;
             }
@@ -105,7 +103,7 @@ impl Replica {
             let Some(peer) = leading.peers.iter_mut().find(|peer| peer.member.id == to) else { return };
             peer.loading = false;
             if peer.sent != after {
-                // The member lacks something else by now. If it has just copied the content, it need not do so again.
+                // The member's position has changed. If it just installed a snapshot, it does not need another.
                 self.supply_member(step, to);
                 return;
             }

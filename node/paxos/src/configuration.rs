@@ -1,14 +1,13 @@
-//! The members of a group.
+//! Group membership.
 //!
-//! A configuration has at most three voters. A member's number is used only once. A member that lost its
-//! disk comes back under a greater number, because its old promises were lost with the disk.
+//! A configuration has at most three voters. Member ids are never reused: a member that loses its disk, and with it its
+//! promises, rejoins under a higher id.
 //!
-//! A new member's number is reserved before the member is made, by a configuration that differs from the
-//! last one in nothing else. Numbers come in in rising order, so the present members tell which numbers were
-//! used: none above their greatest. (Programs up to commit 0bf35cd did not reserve numbers. In their logs a
-//! swap raises the greatest number itself.)
+//! An id is reserved before the member is created, by a configuration that changes nothing else. Members join in
+//! ascending id order, so no id above the current members' highest has been used. (Versions up to commit 0bf35cd did
+//! not reserve ids; in their logs the swap itself raises the highest id.)
 //!
-//! A log may end. The last configuration says so by reserving the greatest number there is, so none is left.
+//! A log can be sealed. Its final configuration marks this by reserving the maximum id.
 
 pub use evenkeel_model::{MemberId, MemberKind};
 
@@ -18,15 +17,15 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// Maximum number of voters in a group.
 pub const MEMBERS_MAX: usize = 3;
 
-/// The number that only the last configuration of a log reserves. No member ever has it.
+/// The id reserved by a sealed log's final configuration. Never assigned to a member.
 const LAST_ID: MemberId = MemberId(u32::MAX);
 
-/// A member and what it keeps.
+/// A member's id and kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Member {
-    /// Which one.
+    /// The member id.
     pub id: MemberId,
-    /// What it keeps.
+    /// Storage replica or log replica.
     pub kind: MemberKind,
 }
 
@@ -39,9 +38,9 @@ impl From<Seat> for Member {
 /// The voters of a group between two changes.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Configuration {
-    /// Rises with each change: to an odd number if members come in, to an even one if a number is reserved.
+    /// Increases with each change: to an odd value when members join, to an even one when an id is reserved.
     pub version: u32,
-    /// The greatest member number that was ever reserved.
+    /// The highest member id ever reserved.
     pub id_max: MemberId,
     ids: [MemberId; MEMBERS_MAX],
     kinds: [MemberKind; MEMBERS_MAX],
@@ -66,7 +65,7 @@ impl Configuration {
         Configuration { version: 0, id_max, ids, kinds, len: members.len() as u8 }
     }
 
-    /// Restores a recorded configuration; `None` if it is not a possible one.
+    /// Restores a stored configuration; `None` if it is invalid.
     pub fn restore(version: u32, id_max: MemberId, members: &[Member]) -> Option<Configuration> {
         let ids = |upto: usize| members[..upto].iter().map(|member| member.id);
         let twice = (0..members.len()).any(|at| ids(at).any(|id| id == members[at].id));
@@ -76,7 +75,7 @@ impl Configuration {
         Some(Configuration { version, id_max, ..Configuration::first(members) })
     }
 
-    /// Whether this configuration is a possible one. One that was read from an archive need not be.
+    /// Whether this configuration is valid. A deserialised one may not be.
     pub fn is_possible(&self) -> bool {
         if usize::from(self.len) > MEMBERS_MAX {
             return false;
@@ -91,7 +90,7 @@ impl Configuration {
         (0..usize::from(this.len)).map(move |at| Member { id: this.ids[at], kind: this.kinds[at] })
     }
 
-    /// The members' numbers.
+    /// The member ids.
     pub fn ids(&self) -> &[MemberId] {
         &self.ids[..usize::from(self.len)]
     }
@@ -101,30 +100,29 @@ impl Configuration {
         self.ids().contains(&id)
     }
 
-    /// Whether a chosen configuration shows that `id` can never be a member again: it was one, or a member
-    /// with a greater number came in before it.
+    /// Whether this chosen configuration permanently excludes `id`: it was removed, or a higher id joined first.
     pub fn has_removed(&self, id: MemberId) -> bool {
         id < self.newest() && !self.contains(id)
     }
 
-    /// Whether a number was reserved after the last member had come in. That entry proves that its coming was
-    /// chosen. Before, the members from before may still be needed. (A number above the members' own says
-    /// little: it may have been reserved while the last one learned the log.)
+    /// Whether an id was reserved after the last member joined. That entry proves that the join was chosen; until then
+    /// the previous members may still be needed. (A higher reserved id alone proves nothing: it may have been reserved
+    /// while the last member was catching up.)
     pub fn is_settled(&self) -> bool {
         self.version == 0 || self.version.is_multiple_of(2) && self.newest() < self.id_max
     }
 
-    /// The greatest number that a member ever had. Its bearer stays until one with a greater number comes.
+    /// The highest id of any member so far. That member stays until a higher id joins.
     fn newest(&self) -> MemberId {
         self.ids().iter().copied().max().expect("a group has at least one member")
     }
 
-    /// Whether a new member may come in under this number: it was reserved, and nobody has had it.
+    /// Whether `id` is reserved and unused, so that a new member may join under it.
     fn is_free(&self, id: MemberId) -> bool {
         self.newest() < id && id <= self.id_max
     }
 
-    /// The data that a member keeps; `None` if `id` is no member.
+    /// A member's kind; `None` if `id` is not a member.
     pub fn kind(&self, id: MemberId) -> Option<MemberKind> {
         self.ids().iter().position(|&member| member == id).map(|at| self.kinds[at])
     }
@@ -135,26 +133,26 @@ impl Configuration {
         count > usize::from(self.len) / 2
     }
 
-    /// This configuration with one more number reserved, its `id_max`. `None` if there are no more.
+    /// This configuration with one more id reserved, its `id_max`. `None` if ids are exhausted.
     pub fn reserved(&self) -> Option<Configuration> {
         let id_max = self.id_max.0.checked_add(1).map(MemberId).filter(|id_max| *id_max < LAST_ID)?;
         Some(Configuration { id_max, ..self.next(false)? })
     }
 
-    /// The same members at the end of the log: nothing is ever proposed behind the entry that names this
-    /// configuration. `None` if the log has ended already.
+    /// The final configuration, which has the same members and seals the log: nothing is proposed after it. `None` if
+    /// already sealed.
     pub fn last(&self) -> Option<Configuration> {
         let next = self.next(false).filter(|_| !self.is_last())?;
         Some(Configuration { id_max: LAST_ID, ..next })
     }
 
-    /// Whether the log ends here.
+    /// Whether this configuration seals the log.
     pub fn is_last(&self) -> bool {
         self.id_max == LAST_ID
     }
 
-    /// This configuration with `add` instead of `remove`. `None` if `remove` is no member, the number of
-    /// `add` is not reserved or no longer free, or there would be two log replicas.
+    /// This configuration with `add` replacing `remove`. `None` if `remove` is not a member, the id of `add` is not
+    /// reserved and unused, or there would be two log replicas.
     pub fn swapped(&self, remove: MemberId, add: Member) -> Option<Configuration> {
         let at = self.ids().iter().position(|&id| id == remove)?;
         let second_log = add.kind == MemberKind::Log
@@ -168,8 +166,8 @@ impl Configuration {
         Some(next)
     }
 
-    /// This configuration of one member with two more. `None` if it has several, or the new ones are not two
-    /// with trees whose numbers are reserved and free.
+    /// Grows a single-member configuration to three. `None` if it has several members, or `add` is not two storage
+    /// replicas with reserved, unused ids.
     pub fn grown(&self, add: [Member; 2]) -> Option<Configuration> {
         let is_whole = |member: &Member| member.kind == MemberKind::Storage && self.is_free(member.id);
         if self.len != 1 || add[0].id == add[1].id || !add.iter().all(is_whole) {

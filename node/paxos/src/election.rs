@@ -1,8 +1,8 @@
-//! A member without a leader: how it notices, which members it asks, and when it stands for election.
+//! Leader failure detection, probing (pre-vote) and election timeouts.
 //!
-//! Before it stands, a member asks the others whether *they* reach the leader. (Often only the asker's own link is
-//! broken; this is a gray failure.) That avoids needless elections, but safety does not depend on it, so it is limited:
-//! after a number of such answers the member tells the control plane and stands.
+//! Before campaigning, a member asks the others whether *they* can reach the leader, since often only its own link is
+//! broken (a gray failure). This avoids needless elections but is not required for safety, so it is bounded: after
+//! several such responses the member reports to the control plane and campaigns anyway.
 
 use crate::configuration::MemberId;
 use crate::message::Message;
@@ -11,23 +11,23 @@ use crate::replica::{Binding, Replica, Role, Step};
 use crate::settings::{Facts, ROUND_MAX, Time, trap};
 use evenkeel_model::Ballot;
 
-/// The first place in the order of candidates for members with damaged content.
+/// First election rank for members with corrupt data.
 const DAMAGED_PLACE: usize = 15;
-/// The place for a member that, as far as it knows, is none.
+/// Election rank of a replica that is not in its own configuration.
 const STRANGERS_PLACE: usize = 40;
 
-/// The state of a member that does not lead.
+/// Follower state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Following {
     leader: Ballot,
-    /// The greatest round heard of; the next campaign uses a greater one.
+    /// The highest round seen; the next campaign uses a higher one.
     round: u64,
-    /// Number of times that others said they reach the leader.
+    /// How often peers have reported that they can reach the leader.
     blocked: u8,
     probe: Option<Probe>,
 }
 
-/// Members that said they do not reach the leader; one bit for each of [`Replica::possible_voters`], in their order.
+/// Members that reported the leader unreachable; one bit per entry of [`Replica::possible_voters`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Probe {
     unreached: u8,
@@ -38,22 +38,22 @@ impl Following {
         Following { leader, ..Following::default() }
     }
 
-    /// The ballot of the last leader heard; the lowest ballot if there was none.
+    /// The last known leader's ballot; the lowest ballot if there was none.
     pub fn leader_ballot(&self) -> Ballot {
         self.leader
     }
 
-    /// The leader, if it was heard under the present ballot.
+    /// The leader, if known under the current ballot.
     pub fn leader(&self, promised: Ballot) -> Option<MemberId> {
         (self.leader == promised && promised != Ballot::default()).then_some(MemberId(promised.replica))
     }
 
-    /// The leader has contacted this member, so there is no need to ask others about it.
+    /// Records contact from the leader, which makes a probe unnecessary.
     pub fn hear(&mut self) {
         (self.blocked, self.probe) = (0, None);
     }
 
-    /// Notes a ballot that somebody has promised.
+    /// Records a ballot promised by another member.
     pub fn heard(&mut self, ballot: Ballot) {
         self.round = self.round.max(ballot.round);
     }
@@ -87,8 +87,8 @@ impl Replica {
         }
     }
 
-    /// Asks the others about the leader. Stands at once if there never was a leader or there is nobody to ask. It also
-    /// does so if it does not know itself as a member, because all members that it knows may be gone.
+    /// Probes the peers about the leader. Campaigns immediately if there never was a leader, there are no peers, or
+    /// this replica is not in its own configuration, whose members may all be gone.
     fn probe<F: Facts>(&mut self, step: &mut Step<'_, F>) {
         let configuration = *self.log.configuration();
         let asks = configuration.contains(self.id()) && configuration.ids() != [self.id()];
@@ -105,7 +105,7 @@ impl Replica {
         self.wake = Some(step.now.after(step.facts.settings().election_round_ns));
     }
 
-    /// Whether this member asks another one about the leader before it stands.
+    /// Whether this member probes `other` before campaigning.
     pub(crate) fn probes(&self, other: MemberId) -> bool {
         self.log.configuration().contains(self.id()) && self.possible_voters().any(|id| id == other)
     }
@@ -182,8 +182,8 @@ impl Replica {
         })
     }
 
-    /// The members, and those that a change at the end of the log adds. That change may be chosen already, and the
-    /// members that it removes may be gone for good.
+    /// The members, plus those added by a pending change. That change may already be chosen, and the members it removes
+    /// permanently gone.
     fn possible_voters(&self) -> impl Iterator<Item = MemberId> + use<> {
         let present = *self.log.configuration();
         let next = self.log.pending().copied().into_iter().flat_map(|next| next.members());
@@ -191,9 +191,8 @@ impl Replica {
         present.members().chain(added).map(|member| member.id)
     }
 
-    /// Whether the members for which `holds` is true may be enough to elect a leader, as far as this log shows: a
-    /// majority of the members, or of those after a change at the end of the log. Only promises show which of the two
-    /// counts.
+    /// Whether the members satisfying `holds` might elect a leader: a majority of the current or the pending
+    /// configuration. Only phase 1 shows which one applies.
     pub fn may_elect(&self, holds: impl Fn(MemberId) -> bool) -> bool {
         let next = self.log.pending();
         self.log.configuration().quorum(&holds) || next.is_some_and(|next| next.quorum(&holds))
@@ -218,9 +217,9 @@ impl Replica {
         }
     }
 
-    /// Whether this member may stand for election: it has the tree and has not been removed. It need not know itself as
-    /// a voter. The swap that brought it in may have been chosen without its knowledge, and it may be the only one left
-    /// that can lead. The promises will show.
+    /// Whether this member may campaign: it is a storage replica and has not been removed. It need not know that it is
+    /// a voter: the swap that added it may have been chosen without its knowledge, and it may be the only possible
+    /// leader. Phase 1 decides.
     pub(crate) fn can_stand<F: Facts>(&self, step: &Step<'_, F>) -> bool {
         !self.blank() && !self.removed && (self.has_tree() || trap!(step.facts, LogReplicaLeads))
     }
@@ -245,10 +244,9 @@ impl Replica {
         (round <= ROUND_MAX).then_some(Ballot { round, replica: self.id().0 })
     }
 
-    /// How long to wait for a leader. Members in later places wait longer, and the time differs in each round, so that
-    /// two of them do not keep disturbing each other. A member with damaged content leaves the election to others, if
-    /// there are any. A member that does not know itself as one waits longest, because it must not keep the known
-    /// members from electing one of themselves.
+    /// The election timeout. It grows with rank and varies per round, to avoid duelling candidates. Members with
+    /// corrupt data defer to the others. A replica outside its own configuration waits longest, so that it cannot
+    /// disrupt an election among the known members.
     pub(crate) fn patience_ns<F: Facts>(&self, step: &Step<'_, F>) -> u64 {
         let wait_ns = step.facts.settings().election_wait_ns;
         let configuration = self.log.pending().unwrap_or(self.log.configuration());
@@ -264,7 +262,7 @@ impl Replica {
         wait_ns + place as u64 * (wait_ns / 2) + (mixed >> 33) % wait_ns.max(1)
     }
 
-    /// Goes back to following nobody, to try again later.
+    /// Reverts to a follower without a leader, to retry later.
     pub(crate) fn give_up<F: Facts>(&mut self, step: &mut Step<'_, F>, heard: Ballot) {
         self.follow(step, Ballot::default());
         if let Some(following) = self.following() {
@@ -273,7 +271,7 @@ impl Replica {
         let pause: Time = step.now.after(self.patience_ns(step));
         self.wake = Some(pause);
         if self.is_sole() {
-            // Nobody else can lead.
+            // No other member can lead.
             self.campaign(step);
         }
     }

@@ -1,13 +1,12 @@
-//! The last entry of a log.
+//! Sealing a log with a final entry.
 //!
-//! It names the members once more. To acceptors and candidates it is a change of members like any other: it excludes
-//! other changes, and whoever finds it in phase 1 has it chosen. But no leader ever proposes anything behind it, not
-//! even its own first entry.
+//! The entry repeats the configuration. Acceptors and candidates treat it as a membership change: it excludes other
+//! changes, and a candidate that finds it in phase 1 gets it chosen. No leader proposes anything after it, not even a
+//! no-op.
 //!
-//! What becomes of the group then is its owner's business. The owner must see to it that the member which learns first
-//! that the entry is chosen, the leader, serves no read from that moment on. The others learn it either from that
-//! leader, or under another one that was elected when the lease of the first had run out. So whoever knows that the log
-//! has ended also knows that nobody reads from it any more.
+//! The caller decides what happens to the group next. It must stop serving reads on the leader, which is the first to
+//! learn that the entry is chosen, at that moment. The others learn it from that leader or from one elected after its
+//! lease expired. A member that knows the log is sealed therefore knows that the group serves no more reads.
 
 use crate::configuration::{Configuration, Member, MemberKind};
 use crate::entry::EntryKind;
@@ -16,15 +15,15 @@ use crate::replica::{Refused, Replica, Role};
 use crate::settings::{Facts, Time, trap};
 use evenkeel_model::Slot;
 
-/// Number of entries at the end of the log that a member may lack. One that lacks more would be long in following.
+/// Maximum lag of a member, in entries, for sealing the log. One that lags more would take too long to catch up.
 const LACKED_MAX: u64 = 1000;
 
 impl Replica {
-    /// The members with which the last entry may be proposed now. All of them must have trees that are whole, support
-    /// this leader and hold nearly all of the log, and no other change of members may be under way.
+    /// Returns the configuration for the final entry, if it may be proposed now. All members must be intact storage
+    /// replicas that support this leader and are nearly caught up, and no membership change may be pending.
     ///
     /// # Errors
-    /// See [`Refused`]. With [`Refused::SwapPending`] the time has not come.
+    /// See [`Refused`]. [`Refused::SwapPending`] means not ready yet.
     pub fn may_end(&self, now: Time, facts: &impl Facts) -> Result<Configuration, Refused> {
         let Role::Leading(leading) = &self.role else { return Err(self.refusal()) };
         let (now, end) = (self.now.max(now), self.log.end().slot);
@@ -42,11 +41,11 @@ impl Replica {
         members.last().ok_or(Refused::SwapPending)
     }
 
-    /// Proposes the last entry, with this checksum and these members, behind [`Replica::end`]; returns its slot. It is
-    /// sent by [`Replica::send_proposed`], and counts once it is chosen.
+    /// Proposes the final entry after [`Replica::end`] and returns its slot. It is sent by [`Replica::send_proposed`]
+    /// and takes effect once chosen.
     ///
     /// # Errors
-    /// As [`Replica::may_end`]. [`Refused::BadSwap`]: that names other members by now.
+    /// As [`Replica::may_end`], or [`Refused::BadSwap`] if that now returns a different configuration.
     pub fn end_with(
         &mut self,
         now: Time,
@@ -63,7 +62,7 @@ impl Replica {
         Ok(self.log.end().slot)
     }
 
-    /// Whether the last entry of the log is chosen.
+    /// Whether the log's final entry is chosen.
     pub(crate) fn has_ended(&self, facts: &impl Facts) -> bool {
         self.log.configuration().is_last() && !trap!(facts, EntryBehindTheLast)
     }

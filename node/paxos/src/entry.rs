@@ -1,14 +1,13 @@
-//! The parts of a log entry that consensus knows: its ballot, its identity, and whether it changes the
-//! members.
+//! Log entries as consensus sees them: ballot, identity and kind.
 //!
-//! The identity is a checksum over the entry and the checksum before it, but never over the ballot. Equal
-//! checksums at a slot mean equal logs up to that slot, whoever accepted them and under whatever ballot.
+//! The identity is a checksum over the entry and the previous checksum, excluding the ballot. Equal checksums at a slot
+//! imply equal logs up to that slot, on any member and under any ballot.
 
 use crate::configuration::Configuration;
 use evenkeel_model::{Ballot, Slot};
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// A place in a log and the checksum of the entry there, which covers everything before it.
+/// A slot and its entry's checksum, which covers the whole log prefix.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Anchor {
     /// The slot; 0 is the beginning of every log.
@@ -36,7 +35,7 @@ pub enum EntryKind {
     /// No change. When a new leader's no-op is chosen, the leader knows that everything before it is
     /// chosen.
     Noop,
-    /// These are the members from the next slot on: after a swap or growth, or the same ones with one more
-    /// number reserved. If the configuration is the [last](Configuration::is_last), there is no next slot.
+    /// The configuration from the next slot on, after a swap, growth or id reservation. If it is the
+    /// [last](Configuration::is_last), there is no next slot.
     Swap(Configuration),
 }

@@ -1,4 +1,4 @@
-//! Whether members keep up with their leader.
+//! Replication progress and lag of followers.
 
 use crate::configuration::MemberId;
 use crate::replica::{Replica, Role};
@@ -23,9 +23,8 @@ impl Replica {
         leading.peer(id).map(|peer| Replication { matched: peer.matched, known: peer.known, sent: peer.sent })
     }
 
-    /// Whether a member, this one or another, lacks some of the log up to a slot on its disk. `None` if that says
-    /// nothing: this member does not lead, the other one does not follow it, or needs its time to read old entries or
-    /// to copy content.
+    /// Whether the durable log of a member, possibly this one, ends before `slot`. `None` if inconclusive: this member
+    /// does not lead, or `id` does not follow it or is catching up from old entries or a snapshot.
     pub fn lags(&self, id: MemberId, slot: Slot, now: Time, facts: &impl Facts) -> Option<bool> {
         let Role::Leading(leading) = &self.role else { return None };
         let is_busy = leading.peer(id).is_some_and(|peer| peer.loading || peer.copying);
@@ -33,8 +32,7 @@ impl Replica {
         follows.then(|| leading.durable(self.id(), id) < slot)
     }
 
-    /// Up to which slot each member, this one included, is known to hold the log on its disk. Empty unless this member
-    /// leads.
+    /// The last known durable slot of each member, including this one. Empty unless this member leads.
     pub fn durable_logs(&self) -> Vec<(MemberId, Slot)> {
         let Role::Leading(leading) = &self.role else { return Vec::new() };
         let members = self.log.configuration().ids().iter();

@@ -1,10 +1,9 @@
-//! Phase 2: a leader proposes, keeps its followers supplied, and counts their votes.
+//! Phase 2: the leader proposes entries, replicates them and counts votes.
 //!
-//! The leader sends accepts in parallel with its own log write. Writes that are proposed together go in one accept to
-//! each member. While a member has two of them to answer, further writes gather for the next one. A follower's answer
-//! says how far its log equals the leader's. Entries that a quorum has are chosen. While there is a swap at the end of
-//! the log, nothing is proposed behind it. The swap is only chosen by a quorum of the old members and one of the new
-//! members. (A "swap" here is any entry that names members.)
+//! The leader sends accepts in parallel with its own log write. Writes proposed together share one accept per member.
+//! While a member has two accepts unacknowledged, further writes are batched for the next. Each acknowledgement reports
+//! how far the follower's log matches, and entries on a quorum are chosen. Nothing is proposed after a pending swap
+//! (here, any configuration entry), which needs a quorum of both the old and the new members.
 
 use crate::configuration::{Configuration, Member, MemberId, MemberKind};
 use crate::election::Following;
@@ -21,43 +20,43 @@ use std::collections::VecDeque;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leadership {
     pub ballot: Ballot,
-    /// The other members, those of a swap under way, and those that wait to come in.
+    /// The other members, including those of a pending swap and learners.
     pub peers: Vec<Peer>,
-    /// The leader's own writes under way, each with the last slot that it makes durable.
+    /// The leader's in-flight writes, each with the last slot it makes durable.
     writes: VecDeque<(Token, Slot)>,
     /// The leader's own log is durable under this ballot up to here.
     own: Slot,
     /// The first slot that this leader proposed itself; 0 until then. Once it is chosen, the leader knows everything
     /// that was chosen before.
     pub opened: Slot,
-    /// The change of members that waits for the new ones.
+    /// The membership change that is waiting for its learners to catch up.
     pub joining: Option<Joining>,
-    /// The time since when no quorum has supported this leader.
+    /// When this leader lost quorum support.
     alone_since: Option<Time>,
 }
 
-/// The leader's knowledge of another member.
+/// The leader's replication state for one member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Peer {
     pub member: Member,
     /// Its durable log equals the leader's up to here.
     pub matched: Slot,
-    /// The slot behind which to start when something must be sent again.
+    /// Retransmission starts after this slot.
     pub known: Slot,
     /// Entries have been sent up to here.
     pub sent: Slot,
-    /// The last message with entries began behind this slot, and was sent at this time.
+    /// The slot preceding the last batch of entries, and when that batch was sent.
     last_from: Slot,
     last_at: Time,
-    /// The value of `known` at the last check of the time.
+    /// The value of `known` at the last tick.
     seen: Slot,
     /// Older entries for this member are being read from the log.
     pub loading: bool,
-    /// The log begins later than this member needs, and it has been told so. Nothing can be sent until it says that it
-    /// has begun anew. It is told again after some time.
+    /// The member has been notified that the entries it needs are trimmed. Nothing is sent until it reports having
+    /// restarted its log; the notice is resent after a while.
     pub copying: bool,
-    /// The member could not join the entries it was sent, so everything was sent again. Further answers of this kind
-    /// refer to earlier messages. They are ignored until the member gets ahead or time passes.
+    /// The member could not append, so everything was resent. Further rejections refer to earlier messages and are
+    /// ignored until it makes progress or time passes.
     pub rewound: bool,
     /// The epoch of support under which the member is bound to this leader; 0 if it is not bound.
     pub epoch: u64,
@@ -84,20 +83,20 @@ impl Peer {
         }
     }
 
-    /// Starts again behind the last entry that the member is known to have.
+    /// Resumes after the last entry that the member is known to have.
     fn rewind(&mut self) {
         self.sent = self.known;
         (self.loading, self.copying, self.rewound) = (false, false, false);
     }
 
-    /// Whether the few entries that the member lacks wait for those that come next. They do while it has two messages
-    /// to answer: its log does not write more than that at a time, and they would wait there.
+    /// Whether to hold back a few unsent entries for batching. True while the member has two unacknowledged messages:
+    /// its WAL has at most two writes in flight, so more would only queue there.
     fn is_gathering(&self, now: Time, end: Slot, settings: &Settings) -> bool {
         let few = end.0 - self.sent.0 < settings.entries_per_message_max as u64;
         few && self.known < self.last_from.min(self.sent) && now < self.last_at.after(settings.gather_ns)
     }
 
-    /// Whether nothing can be sent to the member at the moment, whatever it lacks.
+    /// Whether replication to the member is paused.
     fn rests(&self) -> bool {
         self.loading || self.copying
     }
@@ -138,9 +137,9 @@ impl Leadership {
 }
 
 impl Replica {
-    /// Proposes writes with these chained checksums, in order, behind [`Replica::end`]. Returns the slot of the first.
-    /// Nothing is sent before [`Replica::send_proposed`]. [`Action::Committed`] tells when they are chosen. If leadership
-    /// is lost before, another leader may still get them chosen.
+    /// Proposes writes with these chained checksums, in order, after [`Replica::end`], and returns the first slot.
+    /// Nothing is sent until [`Replica::send_proposed`]. [`Action::Committed`] reports when they are chosen. If
+    /// leadership is lost first, a later leader may still get them chosen.
     ///
     /// # Errors
     /// See [`Refused`].
@@ -165,7 +164,7 @@ impl Replica {
         Ok(first)
     }
 
-    /// Sends the other members what has been proposed. One call serves all proposals since the last one.
+    /// Sends all proposals since the last call to the other members.
     pub fn send_proposed(&mut self, now: Time, facts: &impl Facts, out: &mut Output) {
         let mut step = self.begin_step(now, facts, out);
         self.supply_all(&mut step);
@@ -178,8 +177,8 @@ impl Replica {
         }
     }
 
-    /// The message for members that have not heard that everything is chosen. It travels with the next support message
-    /// to each member's core, so an idle group has no traffic of its own.
+    /// The commit notice for members that do not know that everything is chosen. It is piggybacked on the next support
+    /// heartbeat, so an idle group sends nothing itself.
     pub fn announcement(&self) -> Option<Message> {
         match &self.role {
             Role::Leading(_) => Some(Message::Commit { chosen: self.log.chosen() }),
@@ -187,8 +186,7 @@ impl Replica {
         }
     }
 
-    /// Begins to lead with the log that phase 1 requires: accepts it again under the new ballot and proposes a no-op
-    /// behind it.
+    /// Becomes leader: re-accepts the adopted log under the new ballot and proposes a no-op after it.
     pub(crate) fn lead<F: Facts>(&mut self, step: &mut Step<'_, F>) {
         let ballot = self.promised;
         let (chosen, end) = (self.log.chosen(), self.log.end());
@@ -376,7 +374,7 @@ impl Replica {
             let entries = step.out.hold(self.log.behind(after, most));
             peer.sent = Slot(after.0 + u64::from(entries.end - entries.start));
             if settings.gather_ns > 0 {
-                // Otherwise nobody asks, and a search would take equal states for different ones.
+                // Unused otherwise, and the model checker would treat equivalent states as distinct.
                 (peer.last_from, peer.last_at) = (after, step.now);
             }
             let after = self.log.anchor(after).expect("what is behind the chosen slot is in memory");
@@ -414,8 +412,8 @@ impl Replica {
         self.send(step, to, message);
     }
 
-    /// Resends entries that were not answered, asks members whose support began anew to bind themselves, and steps down
-    /// if no quorum has supported this leader for too long.
+    /// Resends unacknowledged entries, rebinds members whose support has a new epoch, and steps down after too long
+    /// without quorum support.
     pub(crate) fn on_leader_time<F: Facts>(&mut self, step: &mut Step<'_, F>) {
         if self.steps_down(step) {
             let heard = self.promised;
@@ -449,7 +447,7 @@ impl Replica {
         let unbound = peer.epoch != received.epoch;
         let stuck = due && peer.known < end && peer.known == peer.seen;
         peer.seen = peer.known;
-        // The leader must assume that entries under way when support lapsed have not arrived.
+        // Assume that entries in flight when support lapsed were lost.
         let anew = unbound && peer.asked != received.epoch;
         if stuck || anew {
             peer.rewind();
@@ -473,17 +471,15 @@ impl Replica {
         step.now >= since.after(wait_ns)
     }
 
-    /// The member that should lead in this leader's place, if there is a suitable one. It must be bound to this leader,
-    /// and must not wait for old entries or for content. Members with undamaged content are preferred, and among equals
-    /// the one with most of the log.
+    /// The best target for a leadership transfer, if any. It must be bound to this leader and not be waiting for old
+    /// entries or a snapshot. Prefers intact members, then the longest log.
     pub fn heir(&self, now: Time, facts: &impl Facts) -> Option<MemberId> {
         let Role::Leading(leading) = &self.role else { return None };
         let heirs = leading.peers.iter().filter(|peer| self.may_lead(peer, now, facts));
         heirs.max_by_key(|peer| (!facts.is_damaged(peer.member.id), peer.matched)).map(|peer| peer.member.id)
     }
 
-    /// Whether a member could lead in this leader's place at once: it is suitable and undamaged, and holds all that is
-    /// chosen.
+    /// Whether a member could take over immediately: it is eligible, intact and has all chosen entries.
     pub fn is_heir(&self, id: MemberId, now: Time, facts: &impl Facts) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
         let is_ready = |peer: &Peer| peer.matched >= self.log.chosen().slot && !facts.is_damaged(id);
@@ -496,11 +492,11 @@ impl Replica {
         is_ready && self.log.configuration().contains(id) && self.supports(self.now.max(now), facts, id)
     }
 
-    /// Hands leadership over. From now on this member serves nothing, and every member that hears of it is released.
+    /// Transfers leadership. This member stops serving, and every member that receives the notice is released.
     pub(crate) fn relinquish<F: Facts>(&mut self, step: &mut Step<'_, F>, to: Option<MemberId>) {
         let Role::Leading(leading) = &mut self.role else { return };
         let (ballot, peers) = (leading.ballot, leading.peers.len());
-        // The next leader should have what was proposed last, so nothing gathers any more.
+        // Stop batching, so that the next leader gets the latest proposals.
         leading.peers.iter_mut().for_each(|peer| peer.last_from = Slot(0));
         (0..peers).for_each(|at| self.supply(step, at));
         self.release_all(step, to);
@@ -511,7 +507,7 @@ impl Replica {
         }
     }
 
-    /// If this member leads, tells all members that the leader of this ballot has stopped for ever.
+    /// If this member leads, notifies all members that its term has ended.
     pub(crate) fn release_all<F: Facts>(&self, step: &mut Step<'_, F>, to: Option<MemberId>) {
         let Role::Leading(leading) = &self.role else { return };
         for peer in &leading.peers {

@@ -1,11 +1,10 @@
-//! The lease: whether a leader may serve strongly consistent reads at this moment.
+//! The leader lease: whether the leader may serve strongly consistent reads now.
 //!
-//! Support is given between cores, promises are made per group, and the lease combines the two. A member's
-//! support counts once that member has acknowledged this leader's ballot, under the epoch of support that
-//! it named in the acknowledgement. From then on, while its core supports that epoch, the member promises
-//! no ballot to anybody else (`acceptor.rs`). So while a quorum supports the leader, there is no quorum for
-//! another one. A lapse ends the epoch. A core that renews its support afterwards does not know what its
-//! groups have promised meanwhile, so this support counts for nothing until the member acknowledges again.
+//! The lease combines support, which is per core, with promises, which are per group. A member's support counts once it
+//! has acknowledged the leader's ballot, and only for the support epoch in that acknowledgement. While that epoch
+//! lasts, the member promises no ballot to another candidate (`acceptor.rs`), so a leader with quorum support cannot be
+//! replaced. A lapse ends the epoch. The core's groups may have made other promises during it, so renewed support
+//! counts only after the member acknowledges again.
 
 use crate::configuration::MemberId;
 use crate::replica::{Replica, Role, Step};
@@ -13,8 +12,8 @@ use crate::settings::{Facts, Time, trap};
 use evenkeel_model::Slot;
 
 impl Replica {
-    /// Whether a strongly consistent read may be answered from everything applied here. Ask this after the
-    /// data has been read, just before the answer is sent.
+    /// Whether a strongly consistent read may be served from the applied state. Check after reading the data, just
+    /// before responding.
     pub fn may_read(&self, now: Time, facts: &impl Facts) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
         let opened = leading.opened != Slot(0) && self.log.chosen().slot >= leading.opened;
@@ -29,8 +28,7 @@ impl Replica {
         self.supported(step.now, step.facts)
     }
 
-    /// Whether a quorum is bound to this leader and supports it. While a swap is under way, this needs a
-    /// quorum of the old members and one of the new members.
+    /// Whether a quorum is bound to and supports this leader. A pending swap requires both an old and a new quorum.
     fn supported(&self, now: Time, facts: &impl Facts) -> bool {
         let supports = |id| self.supports(now, facts, id);
         self.log.configuration().quorum(supports)

@@ -1,12 +1,12 @@
-//! Multi-Paxos for one partition's group of replicas, as a state machine without IO.
+//! Multi-Paxos for one partition's replica group, as a sans-IO state machine.
 //!
-//! A [`Replica`] takes messages, completed log writes, proposals and the passing of time. It fills an
-//! [`Output`] with messages to send, records to write and newly chosen entries. It has no clock, no
-//! randomness, no payloads and no addresses: entries are known by their chained checksums, and members by
-//! numbers that are never used twice. The model search in `tests/` explores these very structs.
+//! A [`Replica`] consumes messages, log write completions, proposals and ticks, and fills an [`Output`] with messages
+//! to send, records to write and newly chosen entries. The calling code (the *shell*) does the IO. There are no clocks,
+//! randomness, payloads or addresses here: entries are identified by chained checksums, members by ids that are never
+//! reused. The model checker in `tests/` runs these same structs.
 //!
-//! [`Supports`] is the other state machine. Each core has one, shared by all its groups. It exchanges
-//! support with other cores at a constant rate, and leases depend on it.
+//! [`Supports`] is a second state machine, one per core, shared by its groups. It exchanges heartbeats with other cores
+//! at a constant rate, granting the *support* on which leases rest.
 
 mod acceptor;
 mod campaign;

@@ -1,10 +1,10 @@
-//! The part of a group's log that consensus keeps in memory: the entries that are not known to be chosen.
+//! The in-memory log suffix: entries not yet known to be chosen.
 //!
-//! Everything up to the *chosen* anchor is final; only its last checksum and the members are kept. An idle
-//! group, in which everything is chosen, keeps no entry at all. The shell can read older entries.
+//! The prefix up to the *chosen* anchor is final; only its last checksum and configuration are kept, so an idle group
+//! holds no entries. The shell can read older ones.
 //!
-//! Nothing is ever proposed behind a swap before the swap is chosen. So an entry behind a swap proves that
-//! the swap was chosen, and a swap that is kept here is always the last entry.
+//! Nothing is proposed after a swap until it is chosen. An entry after a swap therefore proves it chosen, and a pending
+//! swap is always the last entry.
 
 use crate::configuration::Configuration;
 use crate::entry::{Anchor, EntryKind, Vote};
@@ -33,7 +33,7 @@ impl Log {
         &self.configuration
     }
 
-    /// The members after a swap at the end of the log, if there is one.
+    /// The configuration of the pending swap, if any.
     pub fn pending(&self) -> Option<&Configuration> {
         match &self.entries.back()?.kind {
             EntryKind::Swap(configuration) => Some(configuration),
@@ -67,12 +67,12 @@ impl Log {
         self.get(slot).map(|entry| Anchor { slot, checksum: entry.checksum })
     }
 
-    /// Whether the log has exactly this entry, as far as memory shows.
+    /// Whether the in-memory log contains exactly this entry.
     pub fn holds(&self, anchor: Anchor) -> bool {
         self.anchor(anchor.slot) == Some(anchor)
     }
 
-    /// At most `most` entries behind a slot that is not before the chosen one.
+    /// Up to `most` entries after `slot`, which must not precede the chosen anchor.
     pub fn behind(&self, slot: Slot, most: usize) -> impl Iterator<Item = Vote> + '_ {
         let skip = slot.0.checked_sub(self.chosen.slot.0).expect("older entries are not in memory");
         self.entries.iter().skip(usize::try_from(skip).unwrap_or(usize::MAX)).take(most).copied()
@@ -91,14 +91,14 @@ impl Log {
         self.entries.push_back(entry);
     }
 
-    /// Drops everything behind `slot`.
+    /// Drops all entries after `slot`.
     pub fn truncate(&mut self, slot: Slot) {
         let keep = slot.0.checked_sub(self.chosen.slot.0).expect("what is chosen is never dropped");
         self.entries.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
     }
 
-    /// Notes that everything up to `slot` is now accepted under `ballot`. Whoever accepts an entry accepts
-    /// all before it, so ballots never rise from one slot to the next, and the walk back ends early.
+    /// Re-accepts everything up to `slot` under `ballot`. Accepting an entry accepts its prefix, so ballots never
+    /// increase along the log and the backward scan can stop early.
     pub fn reaccept(&mut self, slot: Slot, ballot: Ballot) {
         let count = usize::try_from(slot.0.saturating_sub(self.chosen.slot.0)).unwrap_or(usize::MAX);
         let skip = self.entries.len().saturating_sub(count);
@@ -107,7 +107,7 @@ impl Log {
         }
     }
 
-    /// Notes that everything up to `slot` is chosen. Returns whether that is new.
+    /// Marks everything up to `slot` as chosen. Returns whether the anchor advanced.
     ///
     /// # Panics
     /// If the log does not reach that far.
@@ -123,7 +123,7 @@ impl Log {
         self.chosen.slot > before
     }
 
-    /// Restarts the log behind a chosen entry; only entries that chain to it stay.
+    /// Restarts the log after a chosen entry, keeping only entries that chain to it.
     pub fn begin(&mut self, base: Anchor, configuration: Configuration) {
         if self.holds(base) {
             self.choose(base.slot);
@@ -139,12 +139,12 @@ impl Log {
         self.entries.capacity() * size_of::<Vote>()
     }
 
-    /// Gives back memory that an idle log does not need.
+    /// Frees an idle log's spare memory.
     pub fn shrink(&mut self) {
         self.entries.shrink_to_fit();
     }
 
-    /// Implements a mistake: keeps entries that do not chain to the installed snapshot.
+    /// Mutant: keeps entries that do not chain to the installed snapshot.
     #[cfg(feature = "traps")]
     pub fn begin_keeping_the_tail(&mut self, base: Anchor, configuration: Configuration) {
         let drop = base.slot.0.saturating_sub(self.chosen.slot.0);
@@ -153,7 +153,7 @@ impl Log {
         self.configuration = configuration;
     }
 
-    /// Implements a mistake: gives an entry another identity.
+    /// Mutant: changes an entry's identity.
     #[cfg(feature = "traps")]
     pub fn reseal(&mut self, ballot: Ballot) {
         for entry in &mut self.entries {

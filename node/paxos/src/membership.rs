@@ -1,14 +1,14 @@
-//! Changes of members. One entry replaces a member with a new one, or lets a group of one grow to three.
+//! Membership changes. One entry replaces a member (a swap) or grows a group from one member to three.
 //!
-//! A new member needs a number of its own. An entry that changes no member reserves it; once that entry is
-//! chosen, the member may be made. Otherwise two leaders in turn could give one number to two members.
+//! A new member's id is reserved by a separate entry, and the member may be created only once that is chosen. Otherwise
+//! successive leaders could assign the same id twice.
 //!
-//! New members first learn the log, without a vote, until they hold everything chosen; then the change is
-//! proposed. Nothing is proposed behind it, and it is chosen by a quorum of the old members and one of the
-//! new members. If any of these rules is left out, the model search finds a breach within seconds.
+//! New members catch up as non-voting learners until they have every chosen entry; then the change is proposed. Nothing
+//! is proposed after it, and it needs a quorum of both the old and the new members. Without any one of these rules, the
+//! model checker finds a violation within seconds.
 //!
-//! A log replica has no tree, so its log may begin late: where it was told to begin. What is before that must
-//! be held by the two members with trees, or it may be on one disk when the replaced member is gone.
+//! A log replica has no tree, so its log may start at a later slot. Both storage replicas must have the entries before
+//! that, or removing the replaced member could leave them on one disk.
 
 use crate::configuration::{Configuration, Member, MemberId, MemberKind};
 use crate::entry::EntryKind;
@@ -19,7 +19,7 @@ use crate::replica::{Refused, Replica, Role, Step};
 use crate::settings::{Facts, Time, trap};
 use evenkeel_model::Slot;
 
-/// A change that waits for its new members to learn the log.
+/// A membership change waiting for its learners to catch up.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Joining {
     change: Change,
@@ -34,7 +34,7 @@ enum Change {
 }
 
 impl Change {
-    /// The members that come in.
+    /// The members being added.
     fn added(&self) -> &[Member] {
         match self {
             Change::Swap { add, .. } => std::slice::from_ref(add),
@@ -42,7 +42,7 @@ impl Change {
         }
     }
 
-    /// The members afterwards; `None` if the change would break a rule.
+    /// The resulting configuration; `None` if the change is invalid.
     fn apply(&self, members: &Configuration) -> Option<Configuration> {
         match *self {
             Change::Swap { remove, add } => members.swapped(remove, add),
@@ -52,9 +52,8 @@ impl Change {
 }
 
 impl Replica {
-    /// Reserves a number for a new member, by an entry at the end of the log ([`Replica::end`]). The number
-    /// counts once that entry is chosen. If this replica stops leading before, somebody else may get the same
-    /// number: it must not be used.
+    /// Reserves a member id with an entry at the end of the log ([`Replica::end`]). The id is valid once that entry is
+    /// chosen. If leadership is lost first, it may be assigned again and must not be used.
     ///
     /// # Errors
     /// See [`Refused`].
@@ -66,9 +65,8 @@ impl Replica {
         Ok(next.id_max)
     }
 
-    /// Begins to replace `remove` with `add`, whose number must be [reserved](Replica::reserve) and whose
-    /// replica must exist ([`Replica::joining`]). If another change still waits for its new members, it is
-    /// abandoned.
+    /// Starts replacing `remove` with `add`, whose id must be [reserved](Replica::reserve) and whose replica must exist
+    /// ([`Replica::joining`]). Abandons any change still waiting for learners.
     ///
     /// # Errors
     /// See [`Refused`].
@@ -84,8 +82,8 @@ impl Replica {
         self.begin_change(&mut step, Change::Swap { remove, add })
     }
 
-    /// Begins to grow from one member to three. The conditions are those of [`Replica::swap`]; both new
-    /// members have trees.
+    /// Starts growing from one member to three. Same preconditions as [`Replica::swap`]; both new members are storage
+    /// replicas.
     ///
     /// # Errors
     /// See [`Refused`].
@@ -100,8 +98,8 @@ impl Replica {
         self.begin_change(&mut step, Change::Growth(add))
     }
 
-    /// Forgets the change that waits for these new members, or any change if none are named. They do not come in then, and
-    /// are sent nothing more.
+    /// Abandons the change waiting for these learners, or any change if `added` is empty, and stops replicating to
+    /// them.
     pub fn abandon(&mut self, added: &[MemberId]) {
         let Role::Leading(leading) = &mut self.role else { return };
         let is_theirs = |joining: &mut Joining| {
@@ -111,7 +109,7 @@ impl Replica {
         leading.peers.retain(|peer| !change.added().contains(&peer.member));
     }
 
-    /// The members that a change proposed now would begin with.
+    /// The configuration to which a change proposed now would apply.
     fn changeable(&self, facts: &impl Facts) -> Result<Configuration, Refused> {
         let Role::Leading(leading) = &self.role else { return Err(self.refusal()) };
         let pending = self.log.pending();
@@ -124,13 +122,13 @@ impl Replica {
 
     fn begin_change<F: Facts>(&mut self, step: &mut Step<'_, F>, change: Change) -> Result<(), Refused> {
         let next = change.apply(&self.changeable(step.facts)?);
-        // A leader hands over before it goes.
+        // A leader must transfer leadership before it is removed.
         if next.is_none_or(|next| !next.contains(self.id())) {
             return Err(Refused::BadSwap);
         }
         let chosen = self.log.chosen().slot;
         let Role::Leading(leading) = &mut self.role else { return Err(Refused::NotLeader(None)) };
-        // An earlier leader may have told a new member where to begin: before this leader's first entry.
+        // An earlier leader may have set a learner's start slot, which then precedes this leader's first entry.
         let begins = leading.opened.max(chosen);
         let former = leading.joining.replace(Joining { change, begins });
         let was_joining =
@@ -146,7 +144,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Proposes the change that waits, once its new members may come in.
+    /// Proposes the waiting change once its learners have caught up.
     pub(crate) fn progress_change<F: Facts>(&mut self, step: &mut Step<'_, F>) {
         let base = *self.log.pending().unwrap_or(self.log.configuration());
         let may = self.may_come_in(step) || trap!(step.facts, TwoSwaps);
@@ -164,8 +162,8 @@ impl Replica {
         self.supply_all(step);
     }
 
-    /// Whether the new members hold everything that is chosen, as far as their logs reach back, and the members
-    /// with trees hold what is before that.
+    /// Whether the learners have every chosen entry since their logs' start, and the storage replicas have the earlier
+    /// ones.
     fn may_come_in<F: Facts>(&self, step: &Step<'_, F>) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
         let Some(Joining { change, begins }) = &leading.joining else { return false };
@@ -189,13 +187,13 @@ impl Replica {
         have_learned && has_tail
     }
 
-    /// Whether all members with trees durably hold the log up to `slot`.
+    /// Whether the log is durable up to `slot` on all storage replicas.
     fn trees_hold(&self, leading: &Leadership, members: &Configuration, slot: Slot) -> bool {
         let mut trees = members.members().filter(|member| member.kind == MemberKind::Storage);
         trees.all(|member| leading.durable(self.id(), member.id) >= slot)
     }
 
-    /// Takes note that a member is told to begin its log behind `base`.
+    /// Records that a member was instructed to start its log after `base`.
     pub(crate) fn note_beginning(&mut self, member: MemberId, base: Slot) {
         let Role::Leading(leading) = &mut self.role else { return };
         let Some(joining) = &mut leading.joining else { return };
@@ -210,7 +208,7 @@ impl Replica {
         self.append_own(step, &[checksum], kind);
     }
 
-    /// After a change is chosen: tells everybody, and forgets a removed member.
+    /// After a change is chosen: notifies all members and drops the removed peer.
     pub(crate) fn on_swapped<F: Facts>(&mut self, step: &mut Step<'_, F>, before: &Configuration) {
         let configuration = *self.log.configuration();
         let Role::Leading(leading) = &mut self.role else { return };
@@ -228,7 +226,7 @@ impl Replica {
         }
         self.open(step);
         self.supply_all(step);
-        // A number may have been reserved while new members learned the log.
+        // An id may have been reserved while learners were catching up.
         self.progress_change(step);
     }
 }

@@ -16,12 +16,12 @@ pub enum Message {
     Prepare {
         /// The candidate's ballot.
         ballot: Ballot,
-        /// The life of the partition.
+        /// The partition's generation.
         generation: Generation,
         /// The candidate knows the log to be chosen up to here.
         chosen: Anchor,
     },
-    /// Phase 1b. Carries the entries accepted behind `after`.
+    /// Phase 1b. Carries the accepted entries following `after`.
     Promise {
         /// The candidate's ballot.
         ballot: Ballot,
@@ -32,11 +32,11 @@ pub enum Message {
         /// The entry before the first one carried.
         after: Anchor,
     },
-    /// Phase 2a. Carries the entries behind `after`. Without entries it only asks for an answer.
+    /// Phase 2a. Carries the entries following `after`. If empty, it only requests an acknowledgement.
     Accept {
         /// The leader's ballot.
         ballot: Ballot,
-        /// The life of the partition.
+        /// The partition's generation.
         generation: Generation,
         /// The entry before the first one carried.
         after: Anchor,
@@ -52,22 +52,21 @@ pub enum Message {
         /// The epoch of support under which the sender has bound itself; 0 if it has not.
         epoch: u64,
     },
-    /// The sender could not join an accept to its log: start behind `chosen`.
+    /// The sender could not append an accept to its log: resend from after `chosen`.
     Behind {
         /// The leader's ballot.
         ballot: Ballot,
         /// The sender knows the log to be chosen up to here.
         chosen: Slot,
     },
-    /// `ballot` is refused.
+    /// `ballot` is rejected.
     Nack {
-        /// The refused ballot.
+        /// The rejected ballot.
         ballot: Ballot,
         /// The ballot that the sender has promised.
         promised: Ballot,
     },
-    /// The log is chosen up to here. This stays true for ever, whoever says it. The message may wait for
-    /// other traffic.
+    /// The log is chosen up to here. Valid at any time and from any sender, so it may be delayed and piggybacked.
     Commit {
         /// The last chosen entry the sender knows.
         chosen: Anchor,
@@ -100,15 +99,15 @@ pub enum Message {
         /// The last slot that it wants.
         upto: Slot,
     },
-    /// The requested entries, or the first part of them. Carries the entries behind `after`.
+    /// The requested entries following `after`, or a prefix of them.
     Entries {
         /// The candidate's ballot.
         ballot: Ballot,
         /// The entry before the first one carried, as requested.
         after: Anchor,
     },
-    /// The sender's log begins behind `base`, and the receiver's ends before that, so it must begin there
-    /// too. A log replica does so at once; a storage replica needs the snapshot.
+    /// The sender's log starts after `base`, beyond the end of the receiver's, which must restart there. A log replica
+    /// does so immediately; a storage replica needs a snapshot.
     Begin {
         /// The ballot of the leader or candidate.
         ballot: Ballot,

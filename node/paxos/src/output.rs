@@ -25,8 +25,8 @@ pub enum Record {
         /// The promised ballot.
         ballot: Ballot,
     },
-    /// Everything up to `after` is accepted under `ballot`. If the record has entries, they replace
-    /// everything behind `after`. A crash may cut the record between entries.
+    /// Everything up to `after` is accepted under `ballot`. Any entries in the record replace the suffix following
+    /// `after`. A crash may truncate the record between entries.
     Accept {
         /// The ballot; this record also promises it.
         ballot: Ballot,
@@ -35,7 +35,7 @@ pub enum Record {
         /// The log is known to be chosen up to here.
         chosen: Slot,
     },
-    /// The log restarts behind a chosen entry.
+    /// The log restarts after a chosen entry.
     Begin {
         /// That entry.
         base: Anchor,
@@ -77,12 +77,11 @@ pub enum Action {
     Leadership {
         /// The ballot concerned.
         ballot: Ballot,
-        /// Whether the replica leads. Whether it may serve a request must be asked at the time of the
-        /// request.
+        /// Whether the replica leads. The lease must still be checked per request.
         leads: bool,
     },
-    /// Read entries behind `after` from the log and return them as [`Input::Loaded`](crate::Input::Loaded).
-    /// If the log begins later, report that ([`Input::Trimmed`](crate::Input::Trimmed)).
+    /// Read the entries following `after` and return them as [`Input::Loaded`](crate::Input::Loaded), or report
+    /// [`Input::Trimmed`](crate::Input::Trimmed) if the log starts later.
     Load {
         /// The member that needs them; to be returned with them.
         to: MemberId,
@@ -99,7 +98,7 @@ pub enum Action {
         /// The oldest snapshot that is useful ends here.
         base: Anchor,
     },
-    /// For too long, others have reached the leader and this replica has not; tell the control plane.
+    /// Peers can reach the leader but this replica has not for too long; report it to the control plane.
     Blocked {
         /// The leader's ballot.
         ballot: Ballot,

@@ -1,8 +1,7 @@
 //! Restores a replica's state from its log.
 //!
-//! The shell folds the group's records into a [`Durable`], in the order in which they were written. A crash
-//! may have cut the log anywhere, even between the entries of one record. Nothing else is consulted: the
-//! promise, the votes and the members all come from this one log.
+//! The shell folds the group's records into a [`Durable`] in write order. A crash may have truncated the log anywhere,
+//! even between the entries of one record. The promise, the votes and the configuration all come from this log alone.
 
 use crate::configuration::Configuration;
 use crate::entry::{Anchor, EntryKind, Vote};
@@ -21,17 +20,17 @@ pub struct Durable {
 }
 
 impl Durable {
-    /// The empty log of a new group with these first members.
+    /// The empty log of a new group with these initial members.
     pub fn new(founders: Configuration) -> Durable {
         Durable::begin(Anchor::default(), founders)
     }
 
-    /// A log that begins behind a chosen entry, as a checkpoint gives it, without the records behind it.
+    /// An empty log that starts after a checkpoint's chosen entry.
     pub fn begin(base: Anchor, configuration: Configuration) -> Durable {
         Durable { promised: Ballot::default(), base, configuration, chosen: base.slot, entries: Vec::new() }
     }
 
-    /// The chosen entry behind which the log begins, and the members as of there.
+    /// The chosen entry after which the log starts, and the configuration there.
     pub fn base(&self) -> (Anchor, Configuration) {
         (self.base, self.configuration)
     }
@@ -46,7 +45,7 @@ impl Durable {
         self.chosen
     }
 
-    /// The entries behind the base.
+    /// The entries after the base.
     pub fn entries(&self) -> &[Vote] {
         &self.entries
     }
@@ -60,7 +59,7 @@ impl Durable {
         self.entries.get(at).map(|entry| Anchor { slot, checksum: entry.checksum })
     }
 
-    /// Adds the next record. If the log was cut there, `entries` are fewer than were written.
+    /// Applies the next record. If it was truncated, `entries` is a prefix of those written.
     pub fn apply(&mut self, record: &Record, entries: &[Vote]) {
         match *record {
             Record::Promise { ballot } => self.promised = self.promised.max(ballot),
@@ -119,7 +118,7 @@ impl Durable {
         (self.base, self.configuration)
     }
 
-    /// The entries behind a slot that is not before the base.
+    /// The entries after `slot`, which must not precede the base.
     pub fn behind(&self, slot: Slot) -> &[Vote] {
         let skip = usize::try_from(slot.0 - self.base.slot.0).unwrap_or(usize::MAX);
         &self.entries[skip.min(self.entries.len())..]
@@ -132,7 +131,7 @@ impl Durable {
         log
     }
 
-    /// Implements a mistake: the promise was stored separately, and its last change was lost.
+    /// Mutant: the promise is stored separately and its last update is lost.
     #[cfg(feature = "traps")]
     pub fn lose_promise(&mut self, older: Ballot) {
         self.promised = older;

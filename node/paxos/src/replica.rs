@@ -1,9 +1,8 @@
-//! One member of a group. This file takes its inputs and passes them to the code for its present role.
+//! One member of a group: dispatches inputs to the code for its current role.
 //!
-//! Each role has a file: `acceptor.rs` votes, `election.rs` notices that nobody leads, `campaign.rs` wins
-//! phase 1, `leader.rs` proposes, `lease.rs` decides whether reads may be served, `catch_up.rs` closes
-//! gaps, `membership.rs` changes members, `ending.rs` ends the log. A replica never panics because of what
-//! others say, with one exception: if going on would mean that a chosen entry is not the same everywhere.
+//! `acceptor.rs` votes, `election.rs` detects leader failure, `campaign.rs` runs phase 1, `leader.rs` proposes,
+//! `lease.rs` gates reads, `catch_up.rs` fills gaps, `membership.rs` changes members and `ending.rs` seals the log. A
+//! peer's message causes a panic only if continuing would let chosen entries diverge.
 
 use crate::campaign::Campaign;
 use crate::configuration::{Configuration, Member, MemberId, MemberKind};
@@ -29,12 +28,12 @@ pub struct Replica {
     pub(crate) written: Token,
     pub(crate) durable: Token,
     pub(crate) now: Time,
-    /// The core may still be supporting somebody until this time, because of its former life.
+    /// Support granted by the core's previous incarnation may last until this time.
     pub(crate) votes_from: Time,
     pub(crate) wake: Option<Time>,
     /// A chosen configuration says that this member has been removed.
     pub(crate) removed: bool,
-    /// A quorum's promises showed that this is no member, and no leader has been heard since.
+    /// A quorum of promises showed that this replica is not a member, and no leader has contacted it since.
     pub(crate) outside: bool,
     pub(crate) role: Role,
 }
@@ -113,26 +112,26 @@ pub enum Input<'a> {
 /// The role of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It follows. Names the leader, if one was heard under the present ballot.
+    /// Follower, with the leader if known under the current ballot.
     Follower(Option<MemberId>),
-    /// It stands for election, or has won and is still fetching the log that it must adopt.
+    /// Campaigning, or elected and still fetching the log to adopt.
     Candidate,
-    /// It leads and takes proposals.
+    /// Leading and accepting proposals.
     Leader,
 }
 
-/// Why a proposal was refused. Nothing has been done.
+/// Why a proposal was rejected. It had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
     /// This replica does not lead; the one named here may.
     NotLeader(Option<MemberId>),
-    /// A change of members is under way, and nothing is proposed behind it; try again. The log may also end
-    /// there, or not all members are ready for its end.
+    /// A pending membership change blocks proposals; retry. Also returned if that entry seals the log, or not all
+    /// members are ready for sealing.
     SwapPending,
-    /// Too many entries are not chosen yet; try again.
+    /// Too many entries are in flight; retry.
     Full,
-    /// The change of members would break a rule: the number of a new member is reserved and unused, there is
-    /// at most one log replica, the leader stays, and only a group of one grows, by two members with trees.
+    /// The membership change violates a rule: new ids must be reserved and unused, there is at most one log replica,
+    /// the leader stays, and only a group of one grows, by two storage replicas.
     BadSwap,
 }
 
@@ -151,16 +150,15 @@ impl Replica {
         Replica::recover(Member { id: member, kind }, generation, &durable, Time::default())
     }
 
-    /// A member that a swap or growth will bring in. It does not vote until it knows where its log begins. `founders`
-    /// is the group's first configuration.
+    /// A learner that a swap or growth will add. It does not vote until it knows where its log starts. `founders` is
+    /// the group's initial configuration.
     pub fn joining(member: Member, generation: Generation, founders: Configuration) -> Replica {
         Replica::recover(member, generation, &Durable::new(founders), Time::default())
     }
 
-    /// A member restored from its log. `votes_from` is the time at which all support that the core gave in
-    /// its former life has run out. After an unclean start that is given by
-    /// [`Supports::restart_wait_ns`](crate::Supports::restart_wait_ns); if an orderly stop recorded it, by
-    /// [`Supports::given_until`](crate::Supports::given_until).
+    /// Restores a member from its log. `votes_from` is when all support from the core's previous incarnation has
+    /// expired: see [`Supports::restart_wait_ns`](crate::Supports::restart_wait_ns) after a crash, or
+    /// [`Supports::given_until`](crate::Supports::given_until) if a clean shutdown recorded it.
     pub fn recover(member: Member, generation: Generation, durable: &Durable, votes_from: Time) -> Replica {
         Replica {
             member,
@@ -289,8 +287,7 @@ impl Replica {
         self.log.configuration()
     }
 
-    /// Whether no other member is there or on its way. Such a member needs nobody's support, so time plays no
-    /// part.
+    /// Whether this is the only member and none is joining. It then needs no support, so time is irrelevant.
     pub fn is_sole(&self) -> bool {
         let is_sole = |members: &Configuration| members.ids() == [self.member.id];
         let has_peers = matches!(&self.role, Role::Leading(leading) if !leading.peers.is_empty());
@@ -311,7 +308,7 @@ impl Replica {
         }
     }
 
-    /// What a follower asks its leader if it has entries and has not heard that they are chosen.
+    /// The query a follower sends its leader about entries not yet known to be chosen.
     pub fn question(&self) -> Option<(MemberId, Message)> {
         let Standing::Follower(Some(leader)) = self.standing() else { return None };
         let chosen = self.log.chosen().slot;
@@ -319,7 +316,7 @@ impl Replica {
         (chosen < self.log.end().slot).then_some((leader, question))
     }
 
-    /// Gives back memory that an idle group does not need.
+    /// Frees an idle group's spare memory.
     pub fn rest(&mut self) {
         self.log.shrink();
         if let Role::Leading(leading) = &mut self.role {
@@ -378,7 +375,7 @@ impl Replica {
         self.written
     }
 
-    /// Notes that the log is chosen up to `slot`, and does what follows from that.
+    /// Marks the log as chosen up to `slot` and handles the consequences.
     pub(crate) fn choose<F: Facts>(&mut self, step: &mut Step<'_, F>, slot: Slot) {
         let version = self.log.configuration().version;
         if self.log.choose(slot) {
@@ -386,18 +383,18 @@ impl Replica {
         }
     }
 
-    /// Does what is needed after the chosen anchor has moved.
+    /// Handles an advance of the chosen anchor.
     pub(crate) fn told_chosen<F: Facts>(&mut self, step: &mut Step<'_, F>, version_before: u32) {
         step.out.push(Action::Committed { chosen: self.log.chosen() });
-        // A joining member also reads configurations from before its time. Their numbers are below its own,
-        // so they do not count as its removal.
+        // A learner also replays configurations that predate it. Their ids are below its own, so they do not count as
+        // its removal.
         let configuration = self.log.configuration();
         if configuration.version != version_before && configuration.has_removed(self.member.id) {
             self.leave(step);
         }
     }
 
-    /// A chosen swap has removed this member. If it leads, it continues until everybody has been told.
+    /// Handles this member's removal by a chosen swap. A leader continues until all members are notified.
     pub(crate) fn leave<F: Facts>(&mut self, step: &mut Step<'_, F>) {
         if !matches!(self.role, Role::Leading(_)) {
             self.follow(step, Ballot::default());
@@ -408,8 +405,7 @@ impl Replica {
         self.removed = true;
     }
 
-    /// Follows from now on, whoever leads. A leader that stops tells the others, which releases the members
-    /// bound to it.
+    /// Becomes a follower. A leader that steps down notifies the others, releasing their bindings.
     pub(crate) fn follow<F: Facts>(&mut self, step: &mut Step<'_, F>, leader: Ballot) {
         self.release_all(step, None);
         if !matches!(self.role, Role::Following(_)) {

@@ -1,4 +1,4 @@
-//! Time, limits, and the interface by which a group asks about its surroundings.
+//! Time, settings, and the interface through which a group queries its environment.
 
 use crate::configuration::MemberId;
 use crate::entry::{Anchor, EntryKind};
@@ -18,31 +18,31 @@ impl Time {
     }
 }
 
-/// Greatest valid round. With one election per nanosecond it would take 292 years to reach it, so a greater one is
-/// damage. Accepting it would make all further elections impossible.
+/// Highest valid round. Reaching it would take 292 years at one election per nanosecond, so a higher one is corrupt.
+/// Accepting it would block all further elections.
 pub const ROUND_MAX: u64 = u64::MAX / 2;
 
 /// Settings that all groups of a core share.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Settings {
-    /// Minimum time that a member without a leader waits before it acts.
+    /// Minimum election timeout.
     pub election_wait_ns: u64,
-    /// Time to wait for the answers to a probe, and time after which a candidate starts again.
+    /// Timeout for a probe or a campaign round.
     pub election_round_ns: u64,
-    /// Time after which unanswered entries are sent again.
+    /// Retransmission timeout for entries.
     pub resend_ns: u64,
-    /// While a member has two messages with entries to answer, new ones for it gather, unless the last message was sent
-    /// this long ago. With 0 they never do.
+    /// While a member has two unacknowledged accepts, new entries are batched, unless the last accept is this old. 0
+    /// disables batching.
     pub gather_ns: u64,
     /// Time without a quorum's support after which a leader steps down.
     pub quorum_wait_ns: u64,
-    /// Number of times that others may say that they reach the leader before a member stands for election anyway.
+    /// How often peers may report the leader reachable before a member campaigns anyway.
     pub blocked_probes_max: u8,
     /// Maximum number of entries that are proposed but not chosen.
     pub entries_in_flight_max: usize,
     /// Maximum number of entries in one message.
     pub entries_per_message_max: usize,
-    /// The mistake that is switched on.
+    /// The enabled mutant.
     #[cfg(feature = "traps")]
     pub trap: Option<Trap>,
 }
@@ -80,7 +80,7 @@ impl Grant {
     }
 }
 
-/// The surroundings of a group, as it asks about them during a step. All answers are for the present moment.
+/// The current state of a group's environment, queried during a step.
 pub trait Facts {
     /// The settings of this core.
     fn settings(&self) -> &Settings;
@@ -91,21 +91,20 @@ pub trait Facts {
     /// The support that this core gives the core of `member`, counted from the arrival of the request.
     fn given(&self, member: MemberId) -> Grant;
 
-    /// Whether the content of `member` is known to be damaged. Such a member votes, but only leads if no better one
-    /// can.
+    /// Whether `member` is known to have corrupt data. It still votes, but leads only as a last resort.
     fn is_damaged(&self, member: MemberId) -> bool;
 
     /// The checksum for an entry without payload that follows `previous`.
     fn seal(&self, previous: Anchor, kind: &EntryKind) -> u128;
 
-    /// Whether a mistake is switched on.
+    /// Whether a mutant is enabled.
     #[cfg(feature = "traps")]
     fn trap(&self, trap: Trap) -> bool {
         self.settings().trap == Some(trap)
     }
 }
 
-/// Whether a mistake is switched on. Without the feature `traps` this is always false and costs nothing.
+/// Whether a mutant is enabled. Compiles to false without the `traps` feature.
 macro_rules! trap {
     ($facts:expr, $name:ident) => {{
         #[cfg(feature = "traps")]
@@ -121,7 +120,7 @@ macro_rules! trap {
 }
 pub(crate) use trap;
 
-/// Mistakes that have been made in systems like this one. The model search must find each.
+/// Mutants: bugs known from similar systems. The model checker must catch each.
 #[cfg(feature = "traps")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Trap {
@@ -145,9 +144,9 @@ pub enum Trap {
     NoPreviousCheck,
     /// A second swap is proposed while one is not chosen.
     TwoSwaps,
-    /// Writes are proposed behind a swap that is not chosen.
+    /// Writes are proposed after a pending swap.
     ProposePastSwap,
-    /// An entry is proposed behind the last one of a log.
+    /// An entry is proposed after a log's final entry.
     EntryBehindTheLast,
     /// A swap needs only a quorum of the old members.
     SwapByOldQuorum,
@@ -155,21 +154,21 @@ pub enum Trap {
     SwapByNewQuorum,
     /// A candidate that finds a newer configuration does not need to win phase 1 in it.
     NewerConfigurationIgnored,
-    /// A member comes back under its old number with an empty disk.
+    /// A member rejoins under its old id with an empty disk.
     IdentityReused,
-    /// A number is used before the entry that reserves it is chosen, so that two members may get it.
+    /// An id is used before its reservation is chosen, so two members may get it.
     NumberBeforeChosen,
     /// A group grows although only one of the two new members holds everything that is chosen.
     GrowthBeforeLearned,
     /// A log replica counts as a voter before it holds the end of the log.
     LogReplicaVotesEarly,
-    /// A log replica comes in although a member with a tree lacks what is before the beginning of its log.
+    /// A log replica joins although a storage replica lacks entries before the log replica's start.
     LogReplicaWithoutTail,
     /// A log replica leads, and serves reads.
     LogReplicaLeads,
     /// The holder counts a lease from the arrival of the grant.
     LeaseFromArrival,
-    /// The granter counts its support from the time of the request, as the asker gives it.
+    /// The grantor times its support from the requester's send timestamp.
     SupportFromSending,
     /// Support that has lapsed continues as if it never had.
     LapseForgotten,
@@ -179,13 +178,13 @@ pub enum Trap {
     LeaseOutlivesTransfer,
     /// A core renews its support while its log is stuck.
     StuckDiskRenews,
-    /// A restarted core votes at once, although it may have supported somebody.
+    /// A restarted core votes immediately, although its earlier support may still be valid.
     VoteWithoutWait,
     /// A probe that is answered with "I reach it" prevents elections for ever.
     ProbeBlocksForEver,
     /// A follower assumes that everything it has accepted below the commit index is chosen.
     CommitBeyondVerified,
-    /// Entries that do not chain to an installed snapshot are kept behind it.
+    /// Entries that do not chain to an installed snapshot are kept.
     TailKeptOverInstall,
     /// The commit index goes backwards.
     CommitGoesBack,

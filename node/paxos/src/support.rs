@@ -1,13 +1,12 @@
-//! Support between pairs of cores. Leases are based on it. Its cost is constant, however many groups there
-//! are.
+//! Support: heartbeat-based grants between pairs of cores, on which leases rest. The cost is independent of the number
+//! of groups.
 //!
-//! Once a period, each core asks every core that it shares a group with for support, and answers the same
-//! request from the other side. The asker counts the support from when it *sent* the request. The giver
-//! counts it from when the request *arrived*, and adds a little for clocks that run at different rates. So
-//! the asker's count always ends first. Support that has lapsed never revives. New support has a new epoch,
-//! and groups that were bound under the old epoch are not bound under the new one.
+//! Once per period, each core requests support from every core it shares a group with, and responds to theirs. The
+//! requester times the grant from when it *sent* the request. The grantor times it from *arrival* and adds a margin for
+//! clock drift, so it always expires first on the requester. Lapsed support is never revived: new support has a new
+//! epoch, which invalidates earlier bindings.
 //!
-//! This module knows nothing of groups and ballots; `lease.rs` defines what support means to a group.
+//! This module is unaware of groups and ballots; `lease.rs` defines what support means to a group.
 
 #[cfg(feature = "traps")]
 use crate::settings::Trap;
@@ -17,14 +16,14 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// Timing of support.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SupportSettings {
-    /// How long an asker may rely on support, counted from its request.
+    /// How long the requester may rely on support, from sending its request.
     pub lease_ns: u64,
-    /// How much longer the giver keeps its support, counted from the arrival of the request. This must be
-    /// more than two clocks can drift apart within a lease.
+    /// Extra time for which the grantor honours support, timed from the request's arrival. Must exceed the clock drift
+    /// over one lease.
     pub drift_ns: u64,
-    /// Interval at which requests for support are sent.
+    /// Heartbeat interval.
     pub period_ns: u64,
-    /// The mistake that is switched on.
+    /// The enabled mutant.
     #[cfg(feature = "traps")]
     pub trap: Option<Trap>,
 }
@@ -41,25 +40,24 @@ impl Default for SupportSettings {
     }
 }
 
-/// The message that one core sends to another once a period. It may be lost, repeated and reordered.
+/// The heartbeat between two cores. It may be lost, duplicated or reordered.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Support {
-    /// The number of the sending core's life; greater after each start.
+    /// The sender's incarnation; increases with each start.
     pub incarnation: u32,
-    /// The time of sending, on the sender's clock, if it asks for support. A core whose log makes no
-    /// progress does not ask.
+    /// Send time on the sender's clock, if it requests support. A core whose WAL is stalled does not.
     pub wish: Option<Time>,
-    /// The answer to the newest request that arrived. A request without an answer comes from a core that
-    /// does not know this one yet, or no longer does; it waits for its own answer.
+    /// The response to the latest request received. A request without one comes from a core that does not know this one
+    /// yet, or any more, and is waiting for a response.
     pub answer: Option<Answer>,
 }
 
 /// Support that the sender gives to the receiver.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Answer {
-    /// The life of the receiver in which it asked for support.
+    /// The incarnation in which the receiver requested support.
     pub incarnation: u32,
-    /// When it asked, on its own clock.
+    /// The request's send time, on the requester's clock.
     pub asked: Time,
     /// The epoch: an uninterrupted period of support.
     pub epoch: u64,
@@ -72,10 +70,9 @@ pub struct Supports {
     incarnation: u32,
     epochs: u32,
     now: Time,
-    /// The time when all support from former lives has ended. This life knows nothing else about that
-    /// support.
+    /// When all support granted by earlier incarnations expires. Nothing else is known about it.
     former_until: Time,
-    /// Answers to requests from before this time do not count.
+    /// Responses to requests sent before this time are ignored.
     asked_from: Time,
     peers: Vec<Peer>,
 }
@@ -91,8 +88,8 @@ struct Peer {
 }
 
 impl Supports {
-    /// A core that starts its `incarnation`th life, counted from 1, with this many peers. `former_until` is
-    /// the time when all support from its former lives has ended; from then on its members vote.
+    /// Creates the state for a core's `incarnation`, counted from 1. Its members vote from `former_until`, when all
+    /// support granted by earlier incarnations has expired.
     ///
     /// # Panics
     /// If `incarnation` is 0.
@@ -115,22 +112,20 @@ impl Supports {
         self.peers.len() - 1
     }
 
-    /// How long the core must not vote after an unclean start, because it may have supported anybody.
+    /// How long the core must not vote after a crash, since it may have supported any peer.
     pub fn restart_wait_ns(settings: &SupportSettings) -> u64 {
         settings.lease_ns + settings.drift_ns
     }
 
-    /// The time until which this core supports anybody, including support from its former lives. An orderly
-    /// stop records it durably. The next life on the same clock votes from then on, and need not wait for a
-    /// full lease. (Stopping does not end the support: the leases that depend on it outlive the stop, while
-    /// the promises behind them would be forgotten.)
+    /// When all support granted by this core, in any incarnation, expires. A clean shutdown persists this, so that the
+    /// next incarnation on the same clock need not wait a full lease to vote. (Shutdown does not revoke support: the
+    /// leases outlive it, while the bindings are forgotten.)
     pub fn given_until(&self) -> Time {
         self.peers.iter().map(|peer| peer.given.until).fold(self.former_until, Time::max)
     }
 
-    /// Called when the clock of this core may have stood still, so that all support given to it may have
-    /// ended. Only support that it requests from now on counts. A giver that has supported it all the time
-    /// answers with the same epoch.
+    /// Invalidates all received support after a suspected clock pause. Only support requested from now on counts. A
+    /// grantor whose support never lapsed responds with the same epoch.
     pub fn doubt(&mut self, now: Time) {
         self.now = self.clock(now).after(1);
         self.asked_from = self.now;
@@ -149,7 +144,7 @@ impl Supports {
         self.peers[peer].given
     }
 
-    /// The message for `peer`, due once a period. `log_moves` says whether writes of this core complete.
+    /// The periodic heartbeat for `peer`. `log_moves` is whether this core's WAL is making progress.
     pub fn message(&mut self, now: Time, peer: usize, log_moves: bool) -> Support {
         let now = self.clock(now);
         let wishes = log_moves || self.trapped_stuck();
@@ -166,8 +161,8 @@ impl Supports {
         }
     }
 
-    /// Processes a message. Returns whether support began, in either direction; the groups shared with this
-    /// peer must then be told.
+    /// Handles a heartbeat. Returns whether support began in either direction, in which case the groups shared with
+    /// this peer must be notified.
     pub fn receive(&mut self, now: Time, peer: usize, message: &Support) -> bool {
         let now = self.clock(now);
         let received = self.receive_wish(now, peer, message);
@@ -220,10 +215,10 @@ impl Supports {
     }
 }
 
-/// The parts of this module that mistakes can change.
+/// Hooks for mutants.
 #[cfg(feature = "traps")]
 impl Supports {
-    /// Continues without the mistake.
+    /// Disables the mutant.
     pub fn switch_off(&mut self) {
         self.settings.trap = None;
     }

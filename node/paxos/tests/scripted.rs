@@ -1,4 +1,4 @@
-//! Tests of a replica in single situations that a search would not judge: limits, idleness, refusals.
+//! Scripted replica tests for what the model checker does not check: limits, idleness, rejections.
 
 use evenkeel_model::{Ballot, Generation, Slot};
 use evenkeel_paxos::{
@@ -7,7 +7,7 @@ use evenkeel_paxos::{
 };
 use std::cell::Cell;
 
-/// Surroundings in which either everybody is supported or nobody.
+/// An environment in which all members have support, or none.
 struct Surroundings {
     settings: Settings,
     live: Cell<bool>,
@@ -70,7 +70,7 @@ impl Group {
         Group::founded(founders())
     }
 
-    /// Three replicas. Those that are no founders may join.
+    /// Three replicas. Those that are not initial members may join.
     fn founded(founders: Configuration) -> Group {
         let replica = |member: Member| match founders.contains(member.id) {
             true => Replica::first(member.id, Generation(1), founders),
@@ -282,7 +282,7 @@ fn a_leader_without_a_quorums_support_steps_down() {
     assert_ne!(group.replicas[0].standing(), Standing::Leader);
 }
 
-/// A group that is led by its first member, and whose third one keeps only the log.
+/// A group led by its first member, whose third is a log replica.
 fn with_log_replica() -> Group {
     let kinds = [MemberKind::Storage, MemberKind::Storage, MemberKind::Log];
     let members: Vec<Member> = (1..).zip(kinds).map(|(id, kind)| Member { id: MemberId(id), kind }).collect();
@@ -435,7 +435,7 @@ fn new_members_that_were_given_up_are_sent_nothing() {
     let mut one = Group::founded(Configuration::first(&[storage(1)]));
     one.input(0, Input::Campaign);
     assert_eq!([one.reserve(0), one.reserve(0)], [Ok(MemberId(2)), Ok(MemberId(3))]);
-    // Both are away, and hear nothing.
+    // Both are unreachable.
     let mut unheard = Output::default();
     assert_eq!(one.replicas[0].grow(one.now, [2, 3].map(storage), &one.facts, &mut unheard), Ok(()));
     one.replicas[0].abandon(&[4, 5].map(MemberId));
@@ -489,8 +489,8 @@ fn a_blocked_probe_is_reported_and_does_not_block_for_ever() {
     assert_eq!(blocked(Some(Trap::ProbeBlocksForEver)), (1, false), "the mistake would be noticed");
 }
 
-/// A member starts whose log ends with a swap, which may be chosen or not. Its leader is gone, and of the others only
-/// one answers. Yields whom it asks, and whether it stands for election.
+/// Starts a member whose log ends in a pending swap. Its leader is gone and only one peer responds. Returns the members
+/// it probes and whether it campaigns.
 fn started_behind_a_swap(answers: Option<u32>) -> (Vec<MemberId>, bool) {
     let reserved = founders().reserved().expect("numbers do not run out");
     let swapped = reserved

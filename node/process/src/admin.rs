@@ -15,10 +15,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a connection stays open without a whole request. Prometheus asks once a minute by default.
+/// How long a connection stays open without a complete request. Prometheus scrapes once per minute by default.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The type of plain answers, and of metrics.
+/// Content type of plain responses and metrics.
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Renders all metrics of the process as Prometheus text.
@@ -28,11 +28,11 @@ pub type MetricsRenderer = Arc<dyn Fn() -> String + Send + Sync>;
 pub struct Admin {
     /// Renders the metrics of the process.
     pub metrics: MetricsRenderer,
-    /// Whether the process can do its work.
+    /// The process's readiness.
     pub readiness: Arc<Readiness>,
-    /// What the process is, and whether it moves on.
+    /// The process's identity and liveness.
     pub status: Arc<Status>,
-    /// Who may look; if this is nothing, everybody who reaches the endpoint.
+    /// Access control; `None` allows all requests.
     pub guard: Option<Guard>,
 }
 

@@ -1,6 +1,6 @@
-//! What certificates say: whom they name, whose key they are for, and how long they are good.
+//! Certificate parsing: names, public key and validity period.
 //!
-//! A file holds one or more certificates as PEM text, or one as DER bytes.
+//! A file holds one or more PEM certificates, or one in DER.
 
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -13,18 +13,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 use x509_parser::extensions::GeneralName;
 
-/// A certificate, and what it says.
+/// A parsed certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
     /// Its bytes (DER).
     pub der: Vec<u8>,
     /// The host names and addresses that it is for.
     pub names: Vec<String>,
-    /// Whether it may sign others.
+    /// Whether it is a CA certificate.
     pub is_authority: bool,
-    /// Since when it is good, in seconds since 1970.
+    /// Start of validity, in Unix seconds.
     pub begins_s: i64,
-    /// Until when it is good, in seconds since 1970.
+    /// End of validity, in Unix seconds.
     pub ends_s: i64,
     /// The key that it is for: a SubjectPublicKeyInfo (RFC 5280, section 4.1) in DER.
     pub public_key: Vec<u8>,
@@ -36,16 +36,16 @@ pub enum UnusableCertificate {
     /// Text that looks like PEM but is not.
     #[error("it is not valid PEM: {0}")]
     Pem(pem::Error),
-    /// PEM of other things.
+    /// The PEM contains no certificate.
     #[error("it holds no certificate")]
     Empty,
-    /// The bytes are no certificate.
+    /// The certificate is malformed.
     #[error("it contains no readable certificate: {0}")]
     Malformed(String),
-    /// Another authority has signed it.
+    /// It was signed by an untrusted CA.
     #[error("it is not signed by the configured CA")]
     Stranger,
-    /// It is not good any more, or not yet.
+    /// It has expired or is not valid yet.
     #[error("it is valid only from {begins} to {ends}")]
     Untimely {
         /// Its first day.
@@ -67,7 +67,7 @@ impl Certificate {
         in_der(file)?.iter().map(|der| Certificate::read(der)).collect()
     }
 
-    /// Whether this authority has signed it. Names do not tell: other authorities may have the same one.
+    /// Whether this CA signed it. Comparing names is not enough: CAs may share one.
     pub fn is_signed_by(&self, authority: &Certificate) -> bool {
         let own = x509_parser::parse_x509_certificate(&self.der);
         let signer = x509_parser::parse_x509_certificate(&authority.der);
@@ -75,7 +75,7 @@ impl Certificate {
         own.verify_signature(Some(signer.public_key())).is_ok()
     }
 
-    /// Checks that it is good at this time, in seconds since 1970.
+    /// Checks that it is valid at this time, in Unix seconds.
     ///
     /// # Errors
     /// [`UnusableCertificate::Untimely`].
@@ -123,18 +123,17 @@ pub fn now_s() -> i64 {
     i64::try_from(since_epoch.as_secs()).unwrap_or(i64::MAX)
 }
 
-/// The day of a moment, in seconds since 1970: `2027-01-31`.
+/// Formats Unix seconds as a date: `2027-01-31`.
 pub fn day(seconds: i64) -> String {
     // What is out of range is thousands of years away.
     OffsetDateTime::from_unix_timestamp(seconds)
         .map_or_else(|_| "never".to_owned(), |at| at.date().to_string())
 }
 
-/// Checks that a process can prove itself with a certificate, followed by those that lead to an authority, to peers
-/// who trust these authorities; `now_s` is in seconds since 1970.
+/// Checks that peers that trust these CAs would accept a certificate chain, leaf first, at `now_s` in Unix seconds.
 ///
 /// # Errors
-/// Why it cannot.
+/// Why they would reject it.
 pub fn check(authorities: &[u8], certificate: &[u8], now_s: i64) -> Result<(), UnusableCertificate> {
     let mut roots = RootCertStore::empty();
     for authority in in_der(authorities)? {
@@ -180,7 +179,7 @@ mod tests {
     use super::*;
     use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
 
-    /// Certificate and key of an authority.
+    /// A CA's certificate and key.
     fn authority() -> (String, Issuer<'static, KeyPair>) {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -188,7 +187,7 @@ mod tests {
         (params.self_signed(&key).unwrap().pem(), Issuer::new(params, key))
     }
 
-    /// A certificate that is good in the years 2020 to 2029.
+    /// A certificate valid from 2020 to 2029.
     fn signed(issuer: &Issuer<'static, KeyPair>, names: &[&str]) -> String {
         let names: Vec<String> = names.iter().map(ToString::to_string).collect();
         let mut params = CertificateParams::new(names).unwrap();

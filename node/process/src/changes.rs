@@ -1,4 +1,4 @@
-//! What becomes of a configuration that a process reads again while it runs.
+//! The result of a configuration reload.
 
 use crate::aliases::both_names;
 use crate::config::{ConfigError, fault};
@@ -8,17 +8,17 @@ use serde::Serialize;
 use std::fmt;
 use toml::Table;
 
-/// The keys whose values are new.
+/// The keys whose values changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Their new values are in force.
+    /// Applied immediately.
     pub taken: Vec<String>,
-    /// Their new values count from the next start on.
+    /// Applied at the next restart.
     pub waiting: Vec<String>,
 }
 
 impl Changes {
-    /// The process worked as `before` says, works as `now` says, and its file says `wanted`.
+    /// Compares the previous (`before`), effective (`now`) and on-disk (`wanted`) configuration.
     ///
     /// # Errors
     /// A value that TOML does not have, such as a path that is not UTF-8.
@@ -49,7 +49,7 @@ impl fmt::Display for Changes {
     }
 }
 
-/// The whole names of keys that differ. Of a section that stands there many times only the section is named.
+/// The full paths of keys that differ. For a repeated section, only the section name.
 fn differing(sections: &[Section], one: &Table, other: &Table) -> Vec<String> {
     let differs = |path: &String| at(one, path) != at(other, path);
     let paths = sections.iter().flat_map(|section| match section.is_list {

@@ -11,14 +11,14 @@ use std::fs;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-/// How the log is written, on standard error.
+/// The format of the log on standard error.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// Lines for people.
+    /// Human-readable lines.
     #[default]
     Text,
-    /// A JSON object a line, for programs that collect logs.
+    /// One JSON object per line, for log collectors.
     Json,
 }
 
@@ -35,7 +35,7 @@ pub struct AdminSection {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsSection {
-    /// Certificate of the authority that signs all identities of the cluster.
+    /// The cluster's CA certificate.
     pub ca: PathBuf,
     /// The process's certificate.
     pub certificate: PathBuf,
@@ -46,7 +46,7 @@ pub struct TlsSection {
 /// The contents of these files.
 #[derive(PartialEq, Eq)]
 pub struct Pem {
-    /// Certificate of the cluster's authority.
+    /// The cluster's CA certificate.
     pub ca: Vec<u8>,
     /// The process's certificate.
     pub certificate: Vec<u8>,
@@ -96,7 +96,7 @@ pub enum ConfigError {
     Read {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: std::io::Error,
     },
     /// The file is not the TOML expected.
@@ -104,7 +104,7 @@ pub enum ConfigError {
     Parse {
         /// The file.
         path: PathBuf,
-        /// What the parser said, with line and column.
+        /// The parser's error, with line and column.
         reason: String,
     },
     /// A value contradicts a limit or another value.
@@ -122,8 +122,8 @@ pub fn fault(key: impl Into<String>, reason: impl Into<String>) -> ConfigError {
     ConfigError::Value { key: key.into(), reason: reason.into() }
 }
 
-/// Reads a file, and puts the overrides into what it says. Yields the configuration, and the table from which it was
-/// read, which shows what was left out.
+/// Reads a file and applies the overrides. Returns the configuration and the raw table, which shows which keys were
+/// omitted.
 ///
 /// # Errors
 /// If it cannot be read, or does not hold what was expected.
@@ -148,7 +148,7 @@ pub fn read<C: DeserializeOwned>(
     overrides.apply(sections, &mut given)?;
     match given.clone().try_into() {
         Ok(config) => Ok((config, given)),
-        // If the text alone has the same fault, its error also says where.
+        // If the file alone has the same error, that one includes the position.
         Err(fault) => Err(malformed(match toml::from_str::<C>(&text) {
             Err(placed) if placed.message() == fault.message() => placed,
             _ => fault,
@@ -166,7 +166,7 @@ pub fn listen_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Sock
         D::Error::custom(format_args!("{text:?}: {reason}; it must be HOST:PORT, where HOST is this machine"))
     };
     let found: Vec<SocketAddr> = text.to_socket_addrs().map_err(|error| unusable(&error))?.collect();
-    // Of a name with both kinds of address IPv4 counts, here and wherever a connection is made.
+    // IPv4 is preferred, both here and when connecting.
     let found = found.iter().find(|address| address.is_ipv4()).or(found.first());
     found.copied().ok_or_else(|| unusable(&"the name has no address"))
 }
@@ -184,7 +184,7 @@ pub fn is_host(text: &str) -> bool {
     text.parse::<IpAddr>().is_ok() || name.len() <= 253 && !is_number && name.split('.').all(is_label)
 }
 
-/// A host as it stands before a colon and a port.
+/// Formats a host for use in `host:port`.
 pub fn in_url(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }

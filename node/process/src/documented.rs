@@ -1,5 +1,5 @@
-//! Configuration files as programs write them: each key is explained, and those that were left out stand there as
-//! comments, with their defaults or an example.
+//! Generated configuration files: each key is documented, and omitted keys appear as comments with their default or an
+//! example.
 
 use crate::keys::{Key, Section, Without};
 use serde::Serialize;
@@ -44,7 +44,7 @@ pub fn documented(sections: &[Section], values: &impl Serialize) -> Result<Strin
     Ok(text)
 }
 
-/// What stands at a whole name.
+/// The value at a dotted path.
 pub fn at<'v>(values: &'v Table, path: &str) -> Option<&'v Value> {
     let mut parts = path.split('.');
     let first = values.get(parts.next()?)?;
@@ -59,7 +59,7 @@ fn head(text: &mut String, section: &Section, mark: &str) {
     });
 }
 
-/// Writes the keys of a section; `values` is nothing if the file does not have the section.
+/// Writes a section's keys; `values` is `None` if the section is absent.
 fn keys(text: &mut String, section: &Section, values: Option<&Table>, is_explained: bool) {
     for key in section.keys {
         let Key { name, without, .. } = key;

@@ -1,8 +1,7 @@
-//! Who may look at an admin endpoint that others than this machine can reach: whoever gives the name and the pass of a
-//! user who may. Who that is, the process decides.
+//! Access control for admin endpoints that other machines can reach. Callers give a user name and password, and the
+//! process decides which users are allowed.
 //!
-//! Service managers and load balancers ask without a name. They learn whether the process lives and is ready, and not
-//! why.
+//! Service managers and load balancers probe anonymously. They get liveness and readiness, without details.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -12,22 +11,22 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Response, StatusCode};
 use std::sync::Arc;
 
-/// Whether somebody with this name and this pass may look.
+/// Authorises a user name and password.
 pub type Guard = Arc<dyn Fn(&str, &str) -> Result<(), NotLetIn> + Send + Sync>;
 
-/// Why somebody may not look.
+/// Why access is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotLetIn {
-    /// There is no such user, or the pass is wrong, or neither was given.
+    /// Unknown user, wrong password or no credentials.
     #[error(
         "authentication required: give the name and password of a user with read permission on all tables; \
          `evenkeel user password NAME` creates one"
     )]
     Unknown,
-    /// The user may not.
+    /// The user lacks permission.
     #[error("access denied: requires read permission on all tables")]
     Forbidden,
-    /// The process has not heard of any users yet.
+    /// Users are not loaded yet.
     #[error("permissions are not loaded yet; retry shortly")]
     NotYet,
 }
@@ -41,7 +40,7 @@ impl NotLetIn {
         }
     }
 
-    /// The answer to somebody who may not look. A browser asks for a name and a pass if they could help.
+    /// The denial response. It makes a browser prompt for credentials if they could help.
     pub(crate) fn answer(self) -> Response<Full<Bytes>> {
         let mut response = Response::new(Full::new(Bytes::from(format!("{self}\n"))));
         *response.status_mut() = self.status();
@@ -53,24 +52,24 @@ impl NotLetIn {
     }
 }
 
-/// Lets in whoever may look.
+/// Authorises a request.
 ///
 /// # Errors
-/// Why somebody may not.
+/// Why access is denied.
 pub(crate) fn admit(guard: Option<&Guard>, headers: &HeaderMap) -> Result<(), NotLetIn> {
     let Some(guard) = guard else { return Ok(()) };
     let (name, pass) = credentials(headers).ok_or(NotLetIn::Unknown)?;
     guard(&name, &pass)
 }
 
-/// Of an answer the status alone, in place of what it says.
+/// Reduces a response to its status.
 pub(crate) fn only_status(answer: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
     let (parts, _) = answer.into_parts();
     let told = parts.status.canonical_reason().unwrap_or_default();
     Response::from_parts(parts, Full::new(Bytes::from(format!("{told}\n"))))
 }
 
-/// Name and pass, as RFC 7617 has them.
+/// User name and password from Basic authentication (RFC 7617).
 fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let (scheme, encoded) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let decoded = BASE64.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;

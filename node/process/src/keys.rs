@@ -1,8 +1,7 @@
-//! Which keys a kind of configuration file has, and what each of them means.
+//! The keys of each kind of configuration file, with their documentation.
 //!
-//! Each kind has one table of them. Files that programs write, `docs/configuration.md`, hints for mistyped keys and
-//! variables of the environment all come from these tables. A test beside each has [`check`] hold it against the type
-//! that is read from the file.
+//! Each kind has one key table. Generated files, `docs/configuration.md`, typo hints and environment variables all
+//! derive from it. A test beside each table uses [`check`] to compare it with the deserialized type.
 
 use crate::aliases::standard_path;
 use crate::documented::{at, documented};
@@ -15,14 +14,14 @@ const SIMILAR: f64 = 0.7;
 /// A name that no key has.
 const PROBE: &str = "no_key";
 
-/// How a process writes its log, in the files of nodes and routers.
+/// The log format key, shared by nodes and routers.
 pub const LOG: Key = Key::usually(
     "log",
     Takes::Text,
     "\"text\"",
     "Log format on standard error: \"text\", or \"json\" for one object per line.",
 );
-/// The section `[admin]`, also of both.
+/// The shared `[admin]` section.
 pub const ADMIN: &[Key] = &[Key::required(
     "listen",
     Takes::Text,
@@ -30,7 +29,7 @@ pub const ADMIN: &[Key] = &[Key::required(
      address requires a user name and password.",
 )];
 
-/// The store in the section `[archive]`, also of both.
+/// The store URL in the shared `[archive]` section.
 pub const STORE_URL: Key = Key::required(
     "url",
     Takes::Text,
@@ -45,7 +44,7 @@ pub const STORE_OPTIONS: Key = Key::optional(
     "Object store options, as `name=value`. Set credentials here (`access_key_id`, `secret_access_key`) or \
      in the standard environment variables (`AWS_ACCESS_KEY_ID`).",
 );
-/// Whether the machine is asked for credentials of that store.
+/// Whether that store uses instance credentials.
 pub const STORE_CREDENTIALS: Key = Key::usually(
     "instance_credentials",
     Takes::Switch,
@@ -65,11 +64,11 @@ pub const fn tls(certificate: &'static str) -> [Key; 3] {
 /// A section of a file.
 #[derive(Clone, Copy, Debug)]
 pub struct Section {
-    /// What stands in its brackets; empty for the keys above all sections.
+    /// Its header; empty for top-level keys.
     pub name: &'static str,
-    /// Whether it may stand there many times: `[[name]]`.
+    /// Whether it may repeat: `[[name]]`.
     pub is_list: bool,
-    /// What it is about.
+    /// Its description.
     pub text: &'static str,
     /// Its keys, in the order in which they are written.
     pub keys: &'static [Key],
@@ -82,11 +81,11 @@ pub struct Key {
     pub name: &'static str,
     /// What kind of value it has.
     pub takes: Takes,
-    /// What holds in a file without it.
+    /// The behaviour when it is omitted.
     pub without: Without,
-    /// What it sets, in whole sentences.
+    /// Its description, in full sentences.
     pub text: &'static str,
-    /// Whether a running process takes a new value when it reads its file again.
+    /// Whether a reload applies it without a restart.
     pub is_live: bool,
 }
 
@@ -105,19 +104,19 @@ pub enum Takes {
     Numbers,
 }
 
-/// What holds in a file without a key.
+/// The behaviour when a key is omitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Without {
-    /// The file is refused.
+    /// The key is required.
     Refused,
-    /// This value, as TOML.
+    /// This default, as TOML.
     Value(&'static str),
-    /// What the key's text says; with an example of a value, as TOML.
+    /// As its description says; holds an example value, as TOML.
     Example(&'static str),
 }
 
 impl Key {
-    /// A key that must be there.
+    /// A required key.
     pub const fn required(name: &'static str, takes: Takes, text: &'static str) -> Key {
         Key { name, takes, without: Without::Refused, text, is_live: false }
     }
@@ -127,7 +126,7 @@ impl Key {
         Key { name, takes, without: Without::Value(value), text, is_live: false }
     }
 
-    /// A key whose text says what holds without it.
+    /// An optional key whose description explains the default behaviour.
     pub const fn optional(
         name: &'static str,
         takes: Takes,
@@ -137,13 +136,13 @@ impl Key {
         Key { name, takes, without: Without::Example(example), text, is_live: false }
     }
 
-    /// The same key, of which a running process takes new values.
+    /// Marks the key as reloadable.
     #[must_use]
     pub const fn live(self) -> Key {
         Key { is_live: true, ..self }
     }
 
-    /// What it sets, and when a new value counts if not from the next start on.
+    /// Its description, with a note if it is reloadable.
     pub fn meaning(&self) -> String {
         let when = if self.is_live { " Reloaded on SIGHUP." } else { "" };
         format!("{}{when}", self.text)
@@ -151,7 +150,7 @@ impl Key {
 }
 
 impl Section {
-    /// The whole name of one of its keys: `storage.wal_bytes_max`.
+    /// The dotted path of one of its keys: `storage.wal_bytes_max`.
     pub fn path(&self, name: &str) -> String {
         join(self.name, name)
     }
@@ -161,14 +160,14 @@ fn join(section: &str, name: &str) -> String {
     if section.is_empty() { name.to_owned() } else { format!("{section}.{name}") }
 }
 
-/// The key of this whole name, with its section.
+/// Finds a key and its section by dotted path.
 pub fn find<'k>(sections: &'k [Section], path: &str) -> Option<(&'k Section, &'k Key)> {
     let (section, name) = path.rsplit_once('.').unwrap_or(("", path));
     let section = sections.iter().find(|known| known.name == section)?;
     Some((section, section.keys.iter().find(|key| key.name == name)?))
 }
 
-/// The whole name of the key that somebody may have meant.
+/// The most similar known dotted path.
 pub fn nearest(sections: &[Section], path: &str) -> Option<String> {
     let last = |path: &str| path.rsplit('.').next().unwrap_or_default().to_owned();
     let wanted = last(path);
@@ -188,7 +187,7 @@ fn most_alike(known: impl Iterator<Item = String>, likeness: impl Fn(&str) -> f6
     rated.max_by(|(one, _), (other, _)| one.total_cmp(other)).map(|(_, name)| name)
 }
 
-/// What somebody may have meant by the unknown key that serde's message is about.
+/// A suggestion for the unknown key in serde's error message.
 pub fn hint(sections: &[Section], message: &str) -> Option<String> {
     let (unknown, expected) = unknown_field(message)?;
     let here = most_alike(expected.map(str::to_owned), |known| strsim::jaro(known, unknown));
@@ -202,9 +201,8 @@ fn unknown_field(message: &str) -> Option<(&str, impl Iterator<Item = &str>)> {
     Some((quoted.next()?, quoted))
 }
 
-/// Checks for a test that a table and the type have the same keys and defaults, and that a [`documented`] file is read
-/// as what it was written from. `least` is a file with nothing that may be left out, but for sections that have
-/// defaults of their own.
+/// Test helper: checks that a key table and its type have the same keys and defaults, and that a [`documented`] file
+/// round-trips. `least` is a minimal file, plus the sections that have their own defaults.
 ///
 /// # Panics
 /// If one of these does not hold.
@@ -224,7 +222,7 @@ pub fn check<C: DeserializeOwned + Serialize>(sections: &[Section], least: &str)
     assert_eq!(Table::try_from(&read).expect("TOML has all that was read from it"), values);
 }
 
-/// The whole names of keys that only the type has or only the table, for the test that there are none.
+/// Dotted paths that only the type or only the table has. Tests expect none.
 pub fn differences<C: DeserializeOwned>(sections: &[Section]) -> Vec<String> {
     let mut of_type = Vec::new();
     collect::<C>("", &mut of_type);
@@ -245,8 +243,8 @@ fn collect<C: DeserializeOwned>(section: &str, found: &mut Vec<String>) {
     }
 }
 
-/// The names that a type takes in a section, or nothing if it takes no section of this name. Serde lists them when it
-/// meets a name that it does not know.
+/// The fields that a type accepts in a section; `None` if it has no such section. Taken from serde's unknown-field
+/// error.
 fn fields<C: DeserializeOwned>(section: &str) -> Option<Vec<String>> {
     let heads = match section {
         "" => vec![String::new()],

@@ -1,12 +1,12 @@
-//! Metrics: each is defined once, with its name and what it says. Its handles, the help text in `/metrics` and the test
-//! of `docs/metrics.md` follow from that.
+//! Metric definitions. Handles, the help text in `/metrics` and the test of `docs/metrics.md` all derive from one
+//! definition per metric.
 
 use metrics::{Counter, Gauge, Label, counter, gauge};
 
-/// How the numbers of a metric move.
+/// A metric's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {
-    /// It only rises, except when its process starts again.
+    /// Monotonic, except across restarts.
     Counter,
     /// It rises and falls.
     Gauge,
@@ -27,19 +27,19 @@ impl MetricKind {
 pub struct Metric {
     /// Its name, with the unit.
     pub name: &'static str,
-    /// How it moves.
+    /// Its type.
     pub kind: MetricKind,
-    /// What it says, for an operator who has not seen the source.
+    /// Help text for operators.
     pub help: &'static str,
 }
 
 impl Metric {
-    /// A number that only rises.
+    /// Defines a counter.
     pub const fn counter(name: &'static str, help: &'static str) -> Metric {
         Metric { name, kind: MetricKind::Counter, help }
     }
 
-    /// A number that rises and falls.
+    /// Defines a gauge.
     pub const fn gauge(name: &'static str, help: &'static str) -> Metric {
         Metric { name, kind: MetricKind::Gauge, help }
     }

@@ -1,6 +1,6 @@
-//! Values for keys of a configuration file that come from variables of the environment: `EVENKEEL__SECTION__KEY`.
+//! Configuration overrides from environment variables: `EVENKEEL__SECTION__KEY`.
 //!
-//! They count more than the file. Variables that name no key are refused, as unknown keys are.
+//! They take precedence over the file. Unknown variables are rejected like unknown keys.
 
 use crate::aliases::{self, original_path};
 use crate::config::{ConfigError, fault};
@@ -8,29 +8,29 @@ use crate::keys::{Section, Takes, find, nearest};
 use std::ffi::OsString;
 use toml::{Table, Value};
 
-/// How the names of these variables begin.
+/// The variable name prefix.
 const PREFIX: &str = "EVENKEEL__";
-/// What stands between the parts of their names.
+/// The separator between name components.
 const SEPARATOR: &str = "__";
 
-/// Values that count more than those of a file.
+/// Values that override a configuration file.
 #[derive(Clone, Debug, Default)]
 pub struct Overrides(Vec<(String, String)>);
 
 impl Overrides {
-    /// Those among these variables: [`std::env::vars_os`], where a process serves one file.
+    /// Selects the overrides from these variables. A process with a single configuration passes [`std::env::vars_os`].
     pub fn among(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Overrides {
         let text = |text: OsString| text.to_string_lossy().into_owned();
         let all = variables.into_iter().map(|(name, value)| (text(name), text(value)));
         Overrides(all.filter(|(name, _)| is_override(name)).collect())
     }
 
-    /// The whole names of the keys that they set.
+    /// The dotted paths they set.
     pub fn paths(&self) -> impl Iterator<Item = String> {
         self.0.iter().map(|(variable, _)| path(variable))
     }
 
-    /// Puts them into what a file says.
+    /// Applies them to a parsed file.
     ///
     /// # Errors
     /// The first variable that names no key, or has a value that the key does not take.
@@ -94,7 +94,7 @@ fn set(given: &mut Table, section: &str, name: &str, alias: Option<&str>, value:
     let mut table = given;
     for part in section.split('.').filter(|part| !part.is_empty()) {
         let below = table.entry(part).or_insert_with(|| Value::Table(Table::new()));
-        // If the file has something else there, it is refused for that.
+        // A non-table value here is rejected during deserialization.
         let Value::Table(below) = below else { return };
         table = below;
     }

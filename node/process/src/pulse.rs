@@ -1,35 +1,35 @@
-//! Whether the threads that do the work of a process move on: shards of a node, workers of a router. One that stands
-//! still answers none of its connections, and does not come back by itself.
+//! Liveness heartbeats of worker threads: a node's shards, a router's workers. A stalled thread serves none of its
+//! connections and does not recover.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A thread that has not beaten for this long stands still. Each beats every few seconds, whatever else it does.
+/// A thread without a heartbeat for this long is stalled. Each beats every few seconds regardless of load.
 const STANDS_STILL_AFTER: Duration = Duration::from_secs(30);
 
-/// When each thread has beaten last.
+/// Each thread's last heartbeat.
 #[derive(Debug)]
 pub struct Pulse {
-    /// What a thread is called, for a person.
+    /// The threads' name in messages.
     name: &'static str,
     beats: Mutex<Vec<Instant>>,
 }
 
 impl Pulse {
-    /// So many threads of this name, all of which beat at this time.
+    /// Tracks `threads` threads, each with an initial heartbeat at `now`.
     pub fn new(name: &'static str, threads: usize, now: Instant) -> Pulse {
         Pulse { name, beats: Mutex::new(vec![now; threads]) }
     }
 
-    /// A thread moves on.
+    /// Records a heartbeat.
     pub fn beat(&self, thread: usize, now: Instant) {
         self.beats.lock().unwrap_or_else(PoisonError::into_inner)[thread] = now;
     }
 
-    /// Whether all threads move on.
+    /// Checks that no thread is stalled.
     ///
     /// # Errors
-    /// Which one stands still, and for how long.
+    /// Which one is stalled, and for how long.
     pub fn moves(&self, now: Instant) -> Result<(), String> {
         let beats = self.beats.lock().unwrap_or_else(PoisonError::into_inner);
         let still = beats.iter().map(|beat| now.saturating_duration_since(*beat)).enumerate();

@@ -1,4 +1,4 @@
-//! Whether a process can do its work, and if not, why. `/readyz` shows this, and what else operators should know.
+//! Process readiness and operator warnings, as `/readyz` shows them.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,8 +9,7 @@ pub struct Readiness {
     remarks: Mutex<Vec<Remark>>,
 }
 
-/// Something that operators should know although the process works, such as a certificate that ends soon. Clones are
-/// one and the same.
+/// An operator warning that does not affect readiness, such as an expiring certificate. Clones share the value.
 #[derive(Clone, Debug, Default)]
 pub struct Remark(Arc<Mutex<Option<String>>>);
 
@@ -21,7 +20,7 @@ impl Default for Readiness {
 }
 
 impl Readiness {
-    /// From now on the process is ready, or not ready for this reason.
+    /// Sets the process ready, or not ready with a reason.
     pub fn set(&self, state: Result<(), String>) {
         *lock(&self.state) = state;
     }
@@ -34,24 +33,24 @@ impl Readiness {
         lock(&self.state).clone()
     }
 
-    /// From now on shows a remark whenever it says something.
+    /// Registers a warning, shown whenever it is set.
     pub fn show(&self, remark: Remark) {
         lock(&self.remarks).push(remark);
     }
 
-    /// What there is to know besides, a line each.
+    /// The current warnings, one line each.
     pub fn remarks(&self) -> Vec<String> {
         lock(&self.remarks).iter().filter_map(Remark::get).collect()
     }
 }
 
 impl Remark {
-    /// Says this from now on, or nothing.
+    /// Sets or clears the text.
     pub fn set(&self, text: Option<String>) {
         *lock(&self.0) = text;
     }
 
-    /// What it says.
+    /// The current text.
     pub fn get(&self) -> Option<String> {
         lock(&self.0).clone()
     }

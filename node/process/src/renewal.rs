@@ -1,8 +1,7 @@
-//! The certificates of a running process: newer ones are taken up from their files, and operators hear in time when
-//! those in use end.
+//! Certificate reloading and expiry warnings.
 //!
-//! A thread looks at the files once a second. What cannot be read, or does not fit, is reported, and what was read
-//! before stays in use.
+//! A thread polls the files once per second. Unreadable or unsuitable files are reported, and the previous certificates
+//! stay in use.
 
 use crate::certificate::{Certificate, day, now_s};
 use crate::config::Pem;
@@ -16,15 +15,15 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// Pause between two looks at the files.
+/// File polling interval.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const DAY_S: i64 = 86_400;
-/// How many days before a certificate ends its operators are told.
+/// Warning thresholds, in days before expiry.
 const TOLD_DAYS: [i64; 3] = [90, 30, 7];
-/// From the last of these days on it is urgent.
+/// The urgency level of the last threshold.
 const URGENT: usize = TOLD_DAYS.len();
 
-/// Looks after the certificates of a process until it is dropped.
+/// Watches a process's certificates until dropped.
 pub struct Renewal {
     remark: Remark,
     stop: Option<mpsc::Sender<Infallible>>,
@@ -32,11 +31,11 @@ pub struct Renewal {
 }
 
 impl Renewal {
-    /// Looks after certificates that are in use. `file` is where the process's own one is; `read` reads the files that
-    /// belong together; `take` puts what they hold into use, or says why it does not fit.
+    /// Starts watching the certificates in use. `file` is the process's own certificate; `read` reads the set of files;
+    /// `take` installs their content or returns why it is unsuitable.
     ///
     /// # Errors
-    /// If there can be no thread.
+    /// If the thread cannot be spawned.
     pub fn start(
         file: &Path,
         used: Pem,
@@ -56,7 +55,7 @@ impl Renewal {
         Ok(Renewal { remark, stop: Some(stop), thread: Some(thread) })
     }
 
-    /// What operators should know of the certificates.
+    /// The operator warning about the certificates.
     pub fn remark(&self) -> Remark {
         self.remark.clone()
     }
@@ -70,18 +69,18 @@ impl Drop for Renewal {
     }
 }
 
-/// Files that belong together, and what is known of them.
+/// The state of one watched set of files.
 struct Watch<Take> {
     /// Where the process's own certificate is.
     file: String,
     used: Pem,
-    /// When the first certificate of that file ends; nothing if it cannot be read.
+    /// The earliest expiry in that file; `None` if it is unreadable.
     ends_s: Option<i64>,
     take: Take,
     /// Why the files cannot be used as they are now.
     fault: Option<String>,
     is_fault_told: bool,
-    /// How urgent a renewal was when operators were told last.
+    /// The urgency level last reported.
     told: usize,
     left: Gauge,
     remark: Remark,
@@ -95,10 +94,10 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
         Watch { file, used, ends_s, take, fault, is_fault_told: false, told: 0, left, remark }
     }
 
-    /// Takes note of what the files hold at this time.
+    /// Processes the result of one poll.
     fn look(&mut self, found: Result<Pem, String>, now_s: i64) {
         let fault = found.and_then(|found| self.renew(found)).err();
-        // While files are replaced one after the other, they do not fit for a moment.
+        // The files briefly mismatch while they are replaced one by one.
         let lasts = fault.is_some() && fault == self.fault;
         let fault_text = fault.as_ref().filter(|_| lasts).map(|reason| {
             format!("cannot load the renewed certificates: {reason}; the previous ones stay in use")
@@ -111,7 +110,7 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
         self.remark.set((!lines.is_empty()).then(|| lines.join("\n")));
     }
 
-    /// Puts what the files hold into use, unless it is already.
+    /// Installs the files' content if it has changed.
     fn renew(&mut self, found: Pem) -> Result<(), String> {
         if found == self.used {
             return Ok(());
@@ -123,7 +122,7 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
         Ok(())
     }
 
-    /// What there is to say about the end of the certificate; it is logged each time it becomes more urgent.
+    /// The expiry warning, if any. It is logged whenever its urgency increases.
     fn tell_of_end(&mut self, now_s: i64) -> Option<String> {
         let ends_s = self.ends_s?;
         self.left.set((ends_s - now_s) as f64);
@@ -139,13 +138,13 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
     }
 }
 
-/// When the first certificate of a chain ends.
+/// The earliest expiry in a chain.
 fn first_end(pem: &Pem) -> Option<i64> {
     let chain = Certificate::read_all(&pem.certificate).ok()?;
     chain.iter().map(|certificate| certificate.ends_s).min()
 }
 
-/// How many of the days have come on which operators are told; one more when it is too late.
+/// The number of warning thresholds passed, plus one once expired.
 fn urgency(left_s: i64) -> usize {
     TOLD_DAYS.iter().filter(|days| left_s <= **days * DAY_S).count() + usize::from(left_s < 0)
 }
@@ -172,7 +171,7 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
     use std::cell::RefCell;
 
-    /// A certificate that ends when this year does.
+    /// A certificate that expires at the end of `year`.
     fn pem(year: i32) -> Pem {
         let mut params = CertificateParams::new(vec!["node.evenkeel".to_owned()]).unwrap();
         params.not_after = date_time_ymd(year, 12, 31);

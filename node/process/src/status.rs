@@ -1,4 +1,4 @@
-//! What `/status` says: facts of a process, for people and programs that look at it. `/livez` rests on this too.
+//! The process information served by `/status`, and the liveness behind `/livez`.
 
 use crate::pulse::Pulse;
 use crate::readiness::Readiness;
@@ -11,12 +11,12 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 pub struct Status {
     began: Instant,
     facts: Mutex<Map<String, Value>>,
-    /// Nothing while the process starts.
+    /// Unset during startup.
     pulse: OnceLock<Arc<Pulse>>,
 }
 
 impl Status {
-    /// The status of a process of this kind, which begins now.
+    /// The status of a process of this kind that is starting now.
     pub fn new(process: &str) -> Status {
         let began_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let mut facts = Map::new();
@@ -32,16 +32,16 @@ impl Status {
         self.lock().insert(name.to_owned(), value.into());
     }
 
-    /// The process has started: from now on it moves on only while these threads do.
+    /// Ends startup: liveness now depends on these threads' heartbeats.
     pub fn watch(&self, pulse: Arc<Pulse>) {
         // A process starts once.
         let _ = self.pulse.set(pulse);
     }
 
-    /// Whether the process moves on. If not, only a new start helps.
+    /// Checks liveness. Only a restart fixes a failure.
     ///
     /// # Errors
-    /// Why it does not.
+    /// Why the process is stalled.
     pub fn moves(&self) -> Result<(), String> {
         self.pulse.get().map_or(Ok(()), |pulse| pulse.moves(Instant::now()))
     }

@@ -1,4 +1,4 @@
-//! What a process takes of its machine, and whether it is ready, as metrics. They are measured when somebody reads them.
+//! Process resource usage and readiness metrics, sampled on each scrape.
 
 use crate::metric::Metric;
 use std::fs;
@@ -13,7 +13,7 @@ const PROCESSOR: Metric = Metric::counter(
 const FILES: Metric =
     Metric::gauge("evenkeel_process_open_files", "Open file descriptors, including sockets.");
 
-/// How long a certificate is good for; `file` says which. Whoever watches over certificates sets it.
+/// Validity of the certificate in the `file` label. Set by the certificate watcher.
 pub const CERTIFICATE_EXPIRES: Metric = Metric::gauge(
     "evenkeel_certificate_expires_seconds",
     "Seconds until a certificate of this process expires; negative once it has.",
@@ -22,10 +22,10 @@ pub const CERTIFICATE_EXPIRES: Metric = Metric::gauge(
 /// The metrics that every process with an admin endpoint has.
 pub const PROCESS_METRICS: [Metric; 5] = [READY, MEMORY, PROCESSOR, FILES, CERTIFICATE_EXPIRES];
 
-/// The kernel counts processor time for programs in hundredths of a second, on every architecture that we run on.
+/// The kernel reports CPU time in hundredths of a second on all supported architectures.
 const MILLISECONDS_PER_TICK: u64 = 10;
 
-/// Measures everything, for whoever reads the metrics next.
+/// Samples all values before a scrape.
 pub fn measure(is_ready: bool) {
     READY.moving(Vec::new()).set(f64::from(u8::from(is_ready)));
     if let Some(bytes) = fs::read_to_string("/proc/self/status").ok().and_then(|text| resident_bytes(&text)) {
@@ -47,7 +47,7 @@ fn resident_bytes(status: &str) -> Option<u64> {
     Some(kibibytes * 1024)
 }
 
-/// Processor time as user and in the kernel, from `/proc/self/stat`.
+/// User plus system CPU time, from `/proc/self/stat`.
 fn processor_ticks(stat: &str) -> Option<u64> {
     // The second field is the program's name in brackets, and may contain anything.
     let (_, rest) = stat.rsplit_once(')')?;

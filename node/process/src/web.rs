@@ -1,5 +1,5 @@
-//! A web server for those who look at a process, beside its work: on a thread of its own, so that it also answers while
-//! the process starts, stops or is busy.
+//! A web server for monitoring a process. It has its own thread, so it responds while the process is starting, stopping
+//! or busy.
 
 use crate::guard::{self, Guard};
 use bytes::Bytes;
@@ -18,29 +18,28 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot};
 
-/// Most connections at the same time; further ones wait until they are accepted.
+/// Maximum concurrent connections; more wait in the accept queue.
 const CONNECTIONS_MAX: usize = 64;
 /// Pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
-/// What a web server shows.
+/// A web server's request handler.
 pub trait Site: Send + Sync + 'static {
-    /// The answer to a request.
+    /// Handles a request.
     fn answer(&self, request: Asked) -> impl Future<Output = Response<Full<Bytes>>> + Send;
 
-    /// Whether everybody may know the status of the answer, though not more: service managers ask without a name whether
-    /// a process lives.
+    /// Whether anonymous callers get this path's status code, for service managers' health probes.
     fn tells_status(&self, _path: &str) -> bool {
         false
     }
 }
 
-/// A request without its body, which nobody reads.
+/// A request head. The body is ignored.
 #[derive(Clone, Debug)]
 pub struct Asked {
-    /// What is to be done.
+    /// The HTTP method.
     pub method: Method,
-    /// With what.
+    /// The request URI.
     pub uri: Uri,
     /// All headers.
     pub headers: HeaderMap,
@@ -54,8 +53,8 @@ pub struct WebServer {
 }
 
 impl WebServer {
-    /// Listens at an address, on a thread of this name. Whoever has not sent a whole request after `patience` is cut off.
-    /// Without a guard everybody may look who reaches the address.
+    /// Listens on a thread of this name. Closes connections that send no complete request within `patience`. Without a
+    /// guard, all requests are allowed.
     ///
     /// # Errors
     /// If it cannot listen at the address, or cannot start its thread.
@@ -102,7 +101,7 @@ impl Drop for WebServer {
     }
 }
 
-/// A site, and who may look at it.
+/// A site and its access control.
 struct Shown<S> {
     site: S,
     guard: Option<Guard>,
@@ -114,7 +113,7 @@ async fn serve<S: Site>(listener: TcpListener, shown: Arc<Shown<S>>) {
     loop {
         let place = room.clone().acquire_owned().await.expect("nobody closes it");
         let Ok((stream, _)) = listener.accept().await else {
-            // For example, too many files are open. The connection waits, so trying again at once would never rest.
+            // For example, too many open files. The connection stays queued, so an immediate retry would spin.
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
@@ -140,7 +139,7 @@ async fn converse<S: Site>(stream: TcpStream, shown: Arc<Shown<S>>) {
 }
 
 impl<S: Site> Shown<S> {
-    /// Shows a page to whoever may look, and to others what anybody may know.
+    /// Serves the page to authorised callers, and only public information to others.
     async fn answer(&self, asked: Asked) -> Response<Full<Bytes>> {
         match guard::admit(self.guard.as_ref(), &asked.headers) {
             Ok(()) => self.site.answer(asked).await,

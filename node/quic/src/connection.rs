@@ -67,7 +67,7 @@ pub struct ConnectionState {
     /// Why it ended, once it has.
     pub lost: RefCell<Option<String>>,
     pub deadline: Cell<Option<Instant>>,
-    /// Whether it is in the list of work.
+    /// Whether it is in the work queue.
     pub queued: Cell<bool>,
     pub work: Rc<Work>,
     pub lane_outgoing_bytes_max: usize,
@@ -131,8 +131,7 @@ impl Connection {
         self.state.quic.borrow_mut().datagrams().max_size()
     }
 
-    /// Queues a whole frame that travels by itself. It may be lost, and does not wait for anything sent
-    /// before. A frame that is too large for the path is always lost.
+    /// Queues a frame as an unreliable, unordered datagram. A frame larger than the path MTU is always dropped.
     ///
     /// # Errors
     /// The connection is closed.
@@ -233,11 +232,10 @@ impl Lane {
         self.state.connection.roles.get()
     }
 
-    /// Queues a whole frame, header and body. It is sent at the end of this turn of the core, together with
-    /// everything that other tasks have queued by then.
+    /// Queues a complete frame. It is sent at the end of this event loop turn, with everything else queued by then.
     ///
-    /// A frame is always accepted while the lane is open. The queue is still limited: a lane with too much
-    /// waiting is not read, so no more requests come in.
+    /// An open lane always accepts a frame. Backpressure bounds the queue: a lane with too much queued is not read, so
+    /// no new requests arrive.
     ///
     /// # Errors
     /// The lane or its connection is closed.
@@ -247,7 +245,7 @@ impl Lane {
         Ok(())
     }
 
-    /// Queues a whole frame that leaves with the next one that is [sent](Lane::send), or at [`Lane::flush`].
+    /// Queues a frame without flushing. It goes out with the next one [sent](Lane::send), or at [`Lane::flush`].
     ///
     /// # Errors
     /// The lane or its connection is closed.
@@ -261,7 +259,7 @@ impl Lane {
         Ok(())
     }
 
-    /// Lets all frames leave that are queued.
+    /// Sends all queued frames.
     pub fn flush(&self) {
         if self.outgoing_bytes() > 0 {
             self.queue_write();
@@ -284,8 +282,8 @@ impl Lane {
         }
     }
 
-    /// Stops reading the lane, for example because enough of its requests are under way. Frames received in
-    /// this turn are still delivered.
+    /// Pauses reading, for example when the lane has enough requests in flight. Frames received in this turn are still
+    /// delivered.
     pub fn hold(&self) {
         self.state.held.set(true);
     }
@@ -314,14 +312,14 @@ impl Lane {
         &self.state.outgoing
     }
 
-    /// Notes that the lane has something to read.
+    /// Marks the lane as readable.
     pub(crate) fn queue_read(&self) {
         if !self.state.in_readable.replace(true) {
             self.state.connection.readable.borrow_mut().push(self.clone());
         }
     }
 
-    /// Notes that the lane was taken from the list of readable ones; returns whether to read it now.
+    /// Records that the lane left the readable list; returns whether to read it now.
     pub(crate) fn begin_read(&self) -> bool {
         self.state.in_readable.set(false);
         let full = self.outgoing_bytes() > self.state.connection.lane_outgoing_bytes_max;
@@ -330,7 +328,7 @@ impl Lane {
         wanted
     }
 
-    /// Notes that the lane has something to write, or has room again.
+    /// Schedules a write: the lane has new data or is no longer blocked.
     pub(crate) fn queue_write(&self) {
         if !self.state.in_writable.replace(true) {
             self.state.connection.writable.borrow_mut().push(self.clone());
@@ -341,7 +339,7 @@ impl Lane {
         self.state.in_writable.set(false);
     }
 
-    /// Notes that this many queued bytes were passed on.
+    /// Records that `bytes` queued bytes were written.
     pub(crate) fn written(&self, bytes: usize) {
         let before = self.outgoing_bytes();
         self.state.outgoing_bytes.set(before - bytes);

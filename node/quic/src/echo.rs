@@ -19,7 +19,7 @@ impl Handler for EchoHandler {
     fn frame(&self, lane: &Lane, frame: Frame) {
         let mut answer = vec![0; HEADER_BYTES + self.body_bytes];
         frame::seal(&mut answer, frame.header.kind, frame.header.request_id, 0);
-        // If the lane has closed meanwhile, nobody waits for the answer.
+        // If the lane has closed, the response is no longer needed.
         let _ = lane.send(Bytes::from(answer));
     }
 

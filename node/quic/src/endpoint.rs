@@ -1,4 +1,4 @@
-//! The endpoint of a core: one socket, all connections, the server's and the client's role.
+//! A core's QUIC endpoint, both client and server: one socket and all its connections.
 
 use crate::{
     connection::{Connection, ConnectionId, ConnectionState, Lane, Phase},
@@ -26,8 +26,8 @@ use std::{
 /// Receives the events of a core's connections. The endpoint's task makes one call at a time. A call must
 /// not wait, but may send, open, hold and close freely.
 pub trait Handler {
-    /// A whole frame with the right checksum. Its body is a view of the received data. Do not keep it
-    /// longer than the request takes, because it may keep a whole batch of datagrams in memory.
+    /// Handles a complete frame with a valid checksum. Its body references the receive buffer and may pin a whole batch
+    /// of datagrams, so do not keep it beyond the request.
     fn frame(&self, lane: &Lane, frame: Frame);
 
     /// A whole frame that came in a datagram; as [`Handler::frame`].
@@ -47,14 +47,14 @@ pub trait Handler {
     fn closed(&self, connection: ConnectionId);
 }
 
-/// How to bind an endpoint.
+/// Endpoint options.
 #[derive(Clone)]
 pub struct EndpointConfig {
     /// Where to listen; port 0 for any.
     pub addr: SocketAddr,
-    /// Identity towards peers that connect to this endpoint; `None` accepts no connections.
+    /// TLS configuration for incoming connections; `None` accepts none.
     pub server_tls: Option<Arc<rustls::ServerConfig>>,
-    /// Identity towards peers that this endpoint connects to.
+    /// TLS configuration for outgoing connections.
     pub client_tls: Arc<rustls::ClientConfig>,
     /// A secret that stays the same when the process restarts, so that peers notice the restart at once;
     /// `None` for a random one.
@@ -74,7 +74,7 @@ pub enum BindError {
     Address {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
     /// The TLS configuration lacks the cipher suite with which every QUIC connection begins.
@@ -238,8 +238,8 @@ impl Endpoint {
         self.state.local
     }
 
-    /// Shows another identity from now on, to peers that connect and to those it connects to. Connections that are open
-    /// or being opened keep theirs.
+    /// Replaces the TLS identity for new incoming and outgoing connections. Open connections and handshakes in progress
+    /// keep theirs.
     ///
     /// # Errors
     /// [`BindError::CipherSuite`]; then nothing has changed.
@@ -258,7 +258,7 @@ impl Endpoint {
         Ok(())
     }
 
-    /// What the endpoint has done so far.
+    /// The endpoint's counters.
     pub fn statistics(&self) -> EndpointStatistics {
         let counters: &Counters = &self.state.work.counters;
         counters.snapshot()

@@ -1,17 +1,16 @@
-//! QUIC on a core: connections of long-lived, framed streams between proven identities.
+//! Per-core QUIC: long-lived framed streams between mutually authenticated peers.
 //!
-//! quinn-proto implements the protocol as a pure state machine; this crate drives it inside a core's
-//! thread. Each core has one task for this, [`Endpoint::run`]. In each turn it receives datagrams in
-//! batches, cuts streams into [frames](evenkeel_wire::frame) and hands them to a [`Handler`]. At the end of
-//! the same turn it sends the answers of the handler and of other tasks.
+//! This crate drives quinn-proto's sans-IO state machine from one task per core, [`Endpoint::run`]. Each turn of its
+//! loop receives a batch of datagrams, splits streams into [frames](evenkeel_wire::frame) and passes them to a
+//! [`Handler`], then sends what the handler and other tasks have queued.
 //!
-//! - A **connection** is between two certificates of one authority; the names in them are its roles.
-//! - A **lane** is one bidirectional stream of frames that lasts as long as the connection. Frames of one
-//!   lane arrive in order; lanes do not wait for each other.
-//! - A **datagram** is one frame by itself: it may be lost, and waits for nothing.
-//! - A frame with a wrong checksum ends its connection, because the frames behind it cannot be found.
+//! - A **connection** links two peers with certificates from the same CA; the names in them are the peers' roles.
+//! - A **lane** is a bidirectional stream of frames that lasts as long as the connection. Frames are ordered within a
+//!   lane; lanes do not block each other.
+//! - A **datagram** is a single unreliable, unordered frame.
+//! - A bad checksum closes the connection, because later frame boundaries cannot be found.
 //!
-//! This crate does not know what frames mean.
+//! This crate does not interpret frames.
 
 mod connection;
 mod echo;

@@ -1,14 +1,13 @@
-//! Small frames that wait for one lane are joined before they are written.
+//! Coalesces a lane's small queued frames before writing them.
 //!
-//! quinn-proto keeps each piece that it is given until the peer has acknowledged it. For whatever it puts into a
-//! datagram it searches them from the oldest on, so thousands of small pieces cost the square of their number. On the
-//! wire there is no difference.
+//! quinn-proto keeps each chunk until it is acknowledged and scans the chunks from the oldest for every datagram, so
+//! many small ones cost quadratic time. The bytes on the wire are the same.
 
 use crate::limits::{JOINED_BYTES_MAX, JOINED_FRAME_BYTES_MAX};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// Joins the small frames at the front of a queue into one piece. A frame that stands alone stays as it is.
+/// Coalesces the small frames at the front of the queue. A lone frame is left as is.
 pub fn join_small(queue: &mut VecDeque<Bytes>) {
     let (mut frames, mut bytes) = (0, 0);
     for frame in queue.iter() {

@@ -1,8 +1,7 @@
-//! The secret by which peers recognise that an endpoint has restarted.
+//! The stateless reset key, by which peers detect an endpoint restart.
 //!
-//! A peer that still sends to the endpoint's previous life gets a stateless reset (RFC 9000, section 10.3).
-//! It then reconnects at once instead of waiting for its idle timeout. This needs a key that survives the
-//! restart; without one a random key is used.
+//! A peer that still sends to the previous incarnation gets a stateless reset (RFC 9000, section 10.3) and reconnects
+//! without waiting for its idle timeout. This requires a key that survives restarts; the default is a random one.
 
 use crate::tls::{TlsError, private_key};
 use quinn_proto::crypto::{CryptoError, HmacKey};
@@ -60,7 +59,7 @@ impl HmacKey for ResetKey {
     }
 
     fn verify(&self, data: &[u8], signature: &[u8]) -> Result<(), CryptoError> {
-        // Every byte is compared, even after a difference.
+        // Constant-time comparison.
         let tag = self.hkdf.hmac_sign(&self.key, data);
         let same_length = tag.as_ref().len() == signature.len();
         let difference = tag.as_ref().iter().zip(signature).fold(0, |bits, (a, b)| bits | (a ^ b));

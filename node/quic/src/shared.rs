@@ -7,10 +7,9 @@ use std::{
     task::Waker,
 };
 
-/// Connections with something to do, and the task that serves them.
+/// The work queue of connections, and the waker of the task that serves it.
 ///
-/// The task is woken only once, however many answers are produced while it waits. While it works, it is not
-/// woken at all.
+/// The task is woken once however many responses are queued, and not at all while it runs.
 #[derive(Default)]
 pub struct Work {
     connections: RefCell<Vec<Rc<ConnectionState>>>,
@@ -50,7 +49,7 @@ impl Work {
         self.waker.set(Some(waker));
     }
 
-    /// Notes that the task is working and need not be woken.
+    /// Marks the task as running, so it is not woken.
     pub fn unregister(&self) {
         self.waker.take();
     }
@@ -82,11 +81,11 @@ pub fn count(counter: &Cell<u64>, by: usize) {
 pub struct EndpointStatistics {
     /// Turns of the endpoint's task.
     pub turns: u64,
-    /// Datagrams received; each datagram of a joined run counts.
+    /// Datagrams received, counting each in a GRO batch.
     pub datagrams_received: u64,
     /// Their bytes.
     pub bytes_received: u64,
-    /// Datagrams sent; each datagram of a joined run counts.
+    /// Datagrams sent, counting each in a GSO batch.
     pub datagrams_sent: u64,
     /// Their bytes.
     pub bytes_sent: u64,

@@ -1,10 +1,9 @@
-//! The identity of peers: mutual TLS and the roles in certificates.
+//! Peer identity: mutual TLS and certificate roles.
 //!
-//! Both sides show a certificate of the cluster's authority. Its owner may act as a server and as a client,
-//! so a certificate must allow both uses or name none. Its subject alternative names give the roles that
-//! its owner may have: `node.evenkeel`, `metadata.evenkeel`, `router.evenkeel`, `client.evenkeel`,
-//! `admin.evenkeel`. A node's certificate also identifies the node: node 3 has the name `3.node.evenkeel`.
-//! So nobody can pass for a node with the certificate of another one.
+//! Both sides present a certificate from the cluster CA. A peer may be both server and client, so its certificate must
+//! allow both key usages or list none. Subject alternative names grant roles: `node.evenkeel`, `metadata.evenkeel`,
+//! `router.evenkeel`, `client.evenkeel`, `admin.evenkeel`. A node's certificate also carries its id (`3.node.evenkeel`
+//! for node 3), so one node cannot impersonate another.
 
 use evenkeel_model::NodeId;
 use rustls::{
@@ -32,7 +31,7 @@ pub enum Role {
     Client,
     /// An operator's tool.
     Admin,
-    /// A metadata server of its own.
+    /// A standalone metadata server.
     Metadata,
 }
 
@@ -87,8 +86,7 @@ fn node_of(certificate: &webpki::EndEntityCert<'_>) -> Option<NodeId> {
     nodes.next().is_none().then_some(NodeId(node))
 }
 
-/// Roles and node in a certificate that its owner is about to use. It is PEM text, of which the first
-/// certificate counts, or DER bytes.
+/// The roles and node id in a local certificate, given as DER or PEM (the first certificate is used).
 ///
 /// # Errors
 /// See [`TlsError`].
@@ -168,7 +166,7 @@ pub fn server_tls(authority: &[u8], certificate: &[u8], key: &[u8]) -> Result<Ar
         .with_single_cert(certificates("certificate", certificate)?, private_key(key)?)
         .map_err(TlsError::Certificate)?;
     config.alpn_protocols = vec![ALPN.to_vec()];
-    // Without tickets, every connection proves its identity anew.
+    // No session tickets: every connection does a full handshake.
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
 }

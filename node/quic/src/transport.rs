@@ -37,20 +37,20 @@ impl CloseCode {
     }
 }
 
-/// TLS alert 45, `certificate_expired` (RFC 8446, section 6.2), which also stands for a certificate that is not good yet.
+/// TLS alert 45, `certificate_expired` (RFC 8446, section 6.2), also sent for a certificate that is not yet valid.
 const CERTIFICATE_EXPIRED: u8 = 45;
 
-/// Whose certificate ended a handshake because it is out of its time.
+/// Which side's certificate failed the handshake by being outside its validity period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expired {
-    /// That of this side.
+    /// The local certificate.
     Own,
-    /// That of the peer.
+    /// The peer's certificate.
     Peer,
 }
 
 impl Expired {
-    /// Whether this is why a connection has ended.
+    /// Returns the side at fault, if the error is a certificate expiry.
     pub fn of(error: &ConnectionError) -> Option<Expired> {
         let expired = TransportErrorCode::crypto(CERTIFICATE_EXPIRED);
         match error {
@@ -61,7 +61,7 @@ impl Expired {
     }
 }
 
-/// Why a connection has ended, in words for a person.
+/// A human-readable reason for a connection's end.
 pub fn reason(error: &ConnectionError) -> String {
     match Expired::of(error) {
         Some(Expired::Own) => {

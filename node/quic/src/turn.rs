@@ -1,13 +1,12 @@
-//! The endpoint's task, which works in turns.
+//! The endpoint's event loop.
 //!
-//! A turn receives one batch of datagrams and fires overdue timers. Then it serves the connections with
-//! something to do: it reads the received data, hands frames to the handler, writes the answers, and sends.
-//! When other tasks queue something, the task is woken once and does the same. No borrow is held while the
-//! handler is called.
+//! Each turn receives one batch of datagrams and fires due timers. It then serves the ready connections: reads their
+//! data, passes frames to the handler, writes the responses and sends. Other tasks that queue output wake the loop
+//! once. No borrow is held while the handler runs.
 //!
-//! If nothing waits to be sent, the tasks that a frame has woken run before the turn sends, and so do those that
-//! they wake, among them the one that writes the log. A datagram wakes another core, which may take this one's
-//! processor: by then the log is on its way to the disk, and all messages leave together.
+//! If no output is pending, the loop first yields to the tasks woken by frames and to those they wake, including the
+//! WAL writer. Sending wakes another core, which may take this one's CPU; by then the WAL write is submitted and all
+//! messages go out together.
 
 use crate::{
     connection::{Connection, ConnectionState, Lane, Phase},
@@ -39,14 +38,14 @@ pub struct Turner<H: Handler> {
     /// At or before the earliest deadline of any connection.
     deadline: Option<Instant>,
     last_received: Option<Instant>,
-    /// Connections being served: what they have received is read, and what they have to say is not written yet.
+    /// Connections in this round: input read, output not yet written.
     round: Vec<Rc<ConnectionState>>,
     /// Frames read in this round but not yet passed to the handler.
     frames: Vec<(Lane, Frame)>,
     buffer: Vec<u8>,
-    /// A transmission in `buffer` for which the socket had no room.
+    /// A transmission in `buffer` that is blocked on a full socket buffer.
     unsent: Option<quinn_proto::Transmit>,
-    /// When the log was told last of a peer whose certificate has expired.
+    /// When an expired peer certificate was last logged.
     expired_told: Cell<Option<Instant>>,
 }
 
@@ -72,8 +71,8 @@ impl<H: Handler> Turner<H> {
         loop {
             self.state.work.unregister();
             count(&self.state.work.counters.turns, 1);
-            // While datagrams keep coming, the executor does not check the ring. So completions of the log,
-            // which lead to answers, are collected here.
+            // While datagrams keep arriving the executor does not poll the ring, so reap WAL completions, which unblock
+            // responses, here.
             self.state.core.poll_completions();
             let mut now = self.state.core.now();
             let has_to_send = !self.state.work.is_empty();
@@ -84,7 +83,7 @@ impl<H: Handler> Turner<H> {
             }
             let lets_run = self.take_in() && !has_to_send;
             if lets_run {
-                // First those run that were woken by a frame, then those that they have woken.
+                // Run the tasks woken by frames, then the tasks they woke.
                 self.state.core.yield_now().await;
                 self.state.core.yield_now().await;
                 now = self.state.core.now();
@@ -97,7 +96,7 @@ impl<H: Handler> Turner<H> {
                 return;
             } else if has_more || !self.state.work.is_empty() || self.polls(now) {
                 if !lets_run {
-                    // Other tasks have their turn, however much there is to do here.
+                    // Yield even under load, so other tasks do not starve.
                     self.state.core.yield_now().await;
                 }
             } else {
@@ -144,7 +143,7 @@ impl<H: Handler> Turner<H> {
     fn datagrams(&mut self, now: Instant, run: &Received<'_>) {
         let counters = &self.state.work.counters;
         count(&counters.bytes_received, run.bytes.len());
-        // One copy for the whole run; datagrams and frames are views of it.
+        // One copy per GRO batch; datagrams and frames are views of it.
         let mut rest = BytesMut::from(run.bytes);
         let ecn = run.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
         while !rest.is_empty() {
@@ -195,8 +194,7 @@ impl<H: Handler> Turner<H> {
         }
     }
 
-    /// Sends a datagram that belongs to no connection. If there is no room it is lost, as any datagram may
-    /// be.
+    /// Sends a connectionless datagram. Dropped if the socket buffer is full.
     fn respond(&self, transmit: &quinn_proto::Transmit) {
         self.state.socket.try_send(&on_the_wire(transmit, &self.buffer));
     }
@@ -228,8 +226,7 @@ impl<H: Handler> Turner<H> {
         }
     }
 
-    /// Reads what the connections with something to do have received, and hands it to the handler; returns whether
-    /// there was a frame.
+    /// Reads the ready connections and passes their frames to the handler; returns whether there were any.
     fn take_in(&mut self) -> bool {
         let mut round = mem::take(&mut self.round);
         self.state.work.take(&mut round);
@@ -241,7 +238,7 @@ impl<H: Handler> Turner<H> {
         self.deliver()
     }
 
-    /// Writes and sends what these connections have to say, and serves those that got something to do meanwhile.
+    /// Sends these connections' output, and serves any that became ready meanwhile.
     fn send_out(&mut self, now: Instant) {
         for rounds in 1.. {
             let mut round = mem::take(&mut self.round);
@@ -317,8 +314,8 @@ impl<H: Handler> Turner<H> {
         }
     }
 
-    /// Nobody else here learns of a peer that was refused because its certificate has expired. As it tries again and
-    /// again, the log says so only now and then.
+    /// Logs a peer rejected for an expired certificate, which nothing else reports. Rate-limited, since the peer keeps
+    /// retrying.
     fn tell_of_expired(&self, connection: &ConnectionState, error: &ConnectionError) {
         if connection.outgoing || Expired::of(error) != Some(Expired::Peer) {
             return;
@@ -331,8 +328,7 @@ impl<H: Handler> Turner<H> {
         }
     }
 
-    /// Passes on the frames received in datagrams. Anything that is not a whole frame is dropped as if it
-    /// had been lost.
+    /// Delivers frames received as datagrams, dropping malformed ones.
     fn take_datagrams(&self, connection: &Rc<ConnectionState>) {
         loop {
             let datagram = connection.quic.borrow_mut().datagrams().recv();
@@ -350,7 +346,7 @@ impl<H: Handler> Turner<H> {
         }
     }
 
-    /// Notes that the connection has ended, for whatever reason; later reasons change nothing.
+    /// Marks the connection as ended. The first reason wins.
     fn lost(&self, connection: &ConnectionState, reason: &str) {
         let before = connection.phase.replace(Phase::Lost);
         if before == Phase::Lost {
@@ -425,8 +421,7 @@ impl<H: Handler> Turner<H> {
                 break Err(error);
             }
         };
-        // The result can be ignored: when the connection transmits, it checks whether to tell the peer of
-        // new room.
+        // Safe to ignore: the next transmit checks whether to send a window update.
         let _ = chunks.finalize();
         count(&self.state.work.counters.frames_received, self.frames.len() - before);
         outcome
@@ -462,8 +457,7 @@ impl<H: Handler> Turner<H> {
         keep_memory(lanes, &mut connection.writable.borrow_mut());
         let mut datagrams = connection.datagrams.borrow_mut();
         for datagram in datagrams.drain(..) {
-            // If there is no room, the oldest datagrams are dropped. A datagram too large for the path is
-            // lost.
+            // A full queue drops the oldest datagrams. One larger than the path MTU is dropped too.
             let _ = connection.quic.borrow_mut().datagrams().send(datagram, true);
         }
     }
@@ -477,11 +471,11 @@ impl<H: Handler> Turner<H> {
                 let mut quic = connection.quic.borrow_mut();
                 let written = match quic.send_stream(lane.stream()).write_chunks(slice::from_mut(piece)) {
                     Ok(written) => written,
-                    // An event will tell when there is room.
+                    // An event signals when the stream is writable again.
                     Err(WriteError::Blocked) => return Ok(()),
                     Err(error) => return Err(error),
                 };
-                // A piece of which only a part was written now holds the rest.
+                // A partly written chunk now holds the remainder.
                 outgoing.drain(..written.chunks);
                 written
             };
@@ -535,7 +529,7 @@ impl<H: Handler> Turner<H> {
         }
     }
 
-    /// Resends the transmission for which the socket had no room.
+    /// Retries the transmission that was blocked on a full socket buffer.
     fn resend(&mut self) {
         if let Some(transmit) = self.unsent.take()
             && !self.state.socket.try_send(&on_the_wire(&transmit, &self.buffer))
@@ -546,7 +540,7 @@ impl<H: Handler> Turner<H> {
 }
 
 impl<H: Handler> Drop for Turner<H> {
-    /// Whether the task ended or was dropped, waiting tasks must be told.
+    /// Notifies waiters whether the task finished or was dropped.
     fn drop(&mut self) {
         let connections = mem::take(&mut *self.state.connections.borrow_mut());
         for connection in connections.iter().flatten() {

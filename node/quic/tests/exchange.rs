@@ -246,7 +246,7 @@ fn an_expired_certificate_is_named_as_the_reason_on_both_sides() {
         let expired = serve(&core, authority.issue_until(2020, &["node.evenkeel"]).config(), &asking);
         let refused = good.connect(expired.local_addr(), SERVER_NAME).await.unwrap_err().to_string();
         assert!(refused.contains("the peer's certificate has expired"), "{refused}");
-        // Whoever shows it to a server finds out just after its own side of the handshake.
+        // A client that presents it finds out just after its own side of the handshake.
         let refused = match expired.connect(good.local_addr(), SERVER_NAME).await {
             Ok(connection) => {
                 asking.until(|log| (!log.closed.is_empty()).then_some(())).await;
@@ -412,7 +412,7 @@ fn tasks_that_a_lone_frame_wakes_run_before_anything_is_sent() {
 #[test]
 fn small_frames_of_one_turn_fill_datagrams_and_come_in_order() {
     on_a_core(|core| async move {
-        // More than the peer's window takes, so some pieces are written in parts.
+        // Exceeds the peer's window, so some chunks are written partially.
         const FRAMES: usize = 40_000;
         let authority = Authority::new();
         let serving = Recorder::silent();

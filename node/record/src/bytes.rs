@@ -1,4 +1,4 @@
-//! Little-endian integers at fixed places in byte strings that are known to be long enough.
+//! Little-endian integers at fixed offsets in slices known to be long enough.
 
 /// The `N` bytes at offset `at`.
 #[inline]

@@ -28,8 +28,8 @@ pub enum Operation {
     },
 }
 
-/// A place in a partition's log: a slot and the chained checksum of the entry there, which also covers everything
-/// before it. Slot 0 is the beginning.
+/// A position in a partition's log: a slot and its entry's chained checksum, which covers the whole prefix. Slot 0 is
+/// the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     /// The slot.

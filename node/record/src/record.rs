@@ -1,5 +1,4 @@
-//! Records are the content of frames: an entry of a partition, a promise or decision of consensus about its log, or the
-//! creation or end of a partition.
+//! WAL records, the contents of frames: log entries, consensus state, and partition creation and removal.
 //!
 //! ```text
 //! offset  bytes  field
@@ -21,13 +20,12 @@
 //!     64         payload, then zeros up to a multiple of 16
 //! ```
 //!
-//! The payload of an entry is a list of operations and a note. The payload of a created partition is its description,
-//! whether it keeps items or only its log. So is that of a partition that another replica takes over. A begin carries
-//! the partition's state: the log continues behind its slot, and the partition has no content there. That of a split is
-//! in `wal/split.rs`. The other kinds have no payload.
+//! An entry's payload is a list of operations plus entry metadata (the note). The payload of kinds 2, 9 and 10 is the
+//! partition's description. A *begin* record carries the partition's state: the log continues after its slot, without
+//! any items. For splits see `wal/split.rs`. Other kinds have no payload.
 //!
-//! Every record that names a ballot also promises it. *Accepted again* says that everything up to its slot is accepted
-//! under its ballot; an entry says the same of all entries before it.
+//! Every record with a ballot also promises it. *Accepted again* accepts everything up to its slot under its ballot; an
+//! entry does the same for all earlier entries.
 //!
 //! ```text
 //! offset  bytes  field of an entry's payload
@@ -42,9 +40,9 @@
 //!                then the note
 //! ```
 //!
-//! The entry checksum is xxh3-128 over partition, generation, bit 0 of the flags, slot, timestamp, the checksum of the
-//! entry before (0 for the first) and the payload. It chains the entries of a partition. The ballot is left out, so an
-//! entry accepted again under a newer ballot stays the same entry.
+//! The entry checksum chains a partition's entries. It is xxh3-128 over partition, generation, the flags except bit 1,
+//! slot, timestamp, the previous entry's checksum (0 for the first) and the payload. It excludes the ballot, so a
+//! re-accepted entry keeps its identity.
 
 use crate::Operation;
 use crate::bytes::{u16_at, u32_at, u64_at, u128_at};
@@ -65,7 +63,7 @@ const CHECKSUM_AT: usize = 48;
 const _: () = assert!(CHECKSUM_AT + size_of::<u128>() == RECORD_HEADER_BYTES);
 const _: () = assert!(RECORD_HEADER_BYTES.is_multiple_of(RECORD_ALIGN_BYTES));
 
-/// The lag of a record that does not say how far the log was chosen.
+/// The lag value for an unknown chosen slot.
 const LAG_UNKNOWN: u16 = u16::MAX;
 
 const OPERATION_PUT: u8 = 1;
@@ -84,13 +82,13 @@ pub enum RecordKind {
     Promise = 4,
     /// Everything up to the slot is accepted under the ballot.
     Accepted = 5,
-    /// The log continues behind the slot, without content.
+    /// The log continues after the slot, without any items.
     Begin = 7,
-    /// A partition is split at a key: two others have its place from here on.
+    /// The partition is split at a key and replaced by two children.
     Split = 8,
-    /// A partition was created that keeps only its log.
+    /// A log replica was created.
     CreatedLog = 9,
-    /// Another replica takes the partition over as of the slot. Entries behind it and earlier promises are void.
+    /// Another replica takes over the partition as of the slot. Later entries and earlier promises are void.
     TakenOver = 10,
 }
 
@@ -99,15 +97,15 @@ pub enum RecordKind {
 pub struct RecordHeader {
     /// The partition.
     pub partition: PartitionId,
-    /// Its life.
+    /// Its generation.
     pub generation: Generation,
     /// What the record is.
     pub kind: RecordKind,
-    /// Whether the note of an entry is the partition's state from then on.
+    /// Whether the entry metadata becomes the partition's state.
     pub lasting: bool,
-    /// Whether the note begins with its kind and version.
+    /// Whether the entry metadata starts with its kind and version.
     pub has_kind: bool,
-    /// Whether this record writes the entry once more.
+    /// Whether this record rewrites an already logged entry.
     pub again: bool,
     /// The ballot of an entry or a promise.
     pub ballot: Ballot,
@@ -131,7 +129,7 @@ pub struct RecordView<'a> {
     pub payload: &'a [u8],
 }
 
-/// Why bytes are not a valid record. The frame around them is whole, so a newer program wrote them.
+/// Why a record is invalid. Its frame is intact, so a newer version must have written it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFault {
     /// Which field.
@@ -190,7 +188,7 @@ fn chained(header: &RecordHeader, previous: u128) -> Xxh3 {
     hasher
 }
 
-/// The flags that describe an entry's note.
+/// The flags that describe the entry metadata.
 fn note_flags(header: &RecordHeader) -> u8 {
     u8::from(header.lasting) | u8::from(header.has_kind) << 2
 }
@@ -326,8 +324,8 @@ pub fn read_record(bytes: &[u8]) -> Result<(RecordView<'_>, usize), RecordFault>
     Ok((RecordView { header, checksum: u128_at(bytes, CHECKSUM_AT), payload }, total))
 }
 
-/// The number of operations in the payload of an entry, the length of its note, and the operations with the note behind
-/// them.
+/// Splits an entry's payload into operation count, metadata length, and the remaining bytes (operations, then
+/// metadata).
 pub(super) fn payload_parts(payload: &[u8]) -> Result<(usize, usize, &[u8]), RecordFault> {
     if payload.len() < OPERATIONS_HEADER_BYTES {
         return Err(RecordFault { what: "entry length", found: payload.len() as u64 });
@@ -361,7 +359,7 @@ pub(super) fn take_operation<'a>(rest: &mut &'a [u8]) -> Result<(&'a [u8], Optio
     }
 }
 
-/// Reads the operations and the note from the payload of an entry.
+/// Decodes the operations and metadata of an entry's payload.
 pub fn read_payload(payload: &[u8]) -> Result<(Vec<Operation>, &[u8]), RecordFault> {
     let (count, note_bytes, mut rest) = payload_parts(payload)?;
     let mut operations = Vec::with_capacity(count);

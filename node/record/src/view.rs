@@ -2,19 +2,19 @@
 
 use super::record::{RecordFault, payload_parts, take_operation};
 
-/// What an entry changes, and its note.
+/// An entry's operations and metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct PayloadView<'a> {
-    /// The operations, which can all be read.
+    /// The encoded operations, already validated.
     operations: &'a [u8],
     note: &'a [u8],
 }
 
 impl<'a> PayloadView<'a> {
-    /// Reads the payload of an entry's record.
+    /// Parses an entry's payload.
     ///
     /// # Errors
-    /// The first field that a newer program must have written.
+    /// The first unsupported field, which a newer version must have written.
     pub fn read(payload: &'a [u8]) -> Result<Self, RecordFault> {
         let (count, note_bytes, behind) = payload_parts(payload)?;
         let mut rest = behind;
@@ -27,7 +27,7 @@ impl<'a> PayloadView<'a> {
         Ok(PayloadView { operations: &behind[..behind.len() - note_bytes], note: rest })
     }
 
-    /// The note for the owner of the partition.
+    /// The entry metadata, interpreted by the partition layer.
     pub fn note(&self) -> &'a [u8] {
         self.note
     }
@@ -50,7 +50,7 @@ mod tests {
     use proptest::prelude::*;
     use std::rc::Rc;
 
-    /// The same, as the engine takes it.
+    /// The view's operations in the engine's owned form.
     fn owned(view: &PayloadView<'_>) -> Vec<Operation> {
         let one = |(key, image): (&[u8], Option<&[u8]>)| match image {
             Some(image) => Operation::Put { key: Rc::from(key), image: Rc::from(image) },

@@ -1,7 +1,7 @@
-//! The archive of a node: a thread that speaks to the object store.
+//! The node's object store thread.
 //!
-//! Cores have no tokio, which the clients of object stores need. So there is one thread for the whole node, with a courier on
-//! each core.
+//! Object store clients need tokio, which cores do not run. So one thread serves the whole node, and each core has a
+//! proxy to it.
 
 use crate::config::{ArchiveSection, NodeConfig, When};
 use evenkeel_archive::limits::{FRESH_BYTES_MAX, KEPT_BYTES_MAX};
@@ -19,37 +19,37 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// Where content is put in order that does not fit into memory, in the data directory.
+/// In the data directory: scratch space for sorting content that does not fit in memory.
 const SCRATCH: &str = "archive-scratch";
 /// In the data directory: where the marker was seen.
 const MARKER_FILE: &str = "archive-marker";
 /// Requests wait this long for the marker of a new archive, so that a first start logs no failure.
 const ATTACH_GRACE: Duration = Duration::from_secs(10);
-/// How long a node that stops waits for the thread. A disk that does not answer ends with the process.
+/// How long shutdown waits for the thread. IO on a hung disk ends with the process.
 const END_PATIENCE: Duration = Duration::from_secs(1);
 /// Polling interval meanwhile.
 const END_LOOK_PAUSE: Duration = Duration::from_millis(5);
 
-/// Why a node cannot keep its archive.
+/// Why archiving cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
     /// The object store cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The directory for content that is put in order cannot be emptied.
+    /// The scratch directory cannot be cleared.
     #[error("{}: {source}", path.display())]
     Scratch {
         /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// The system gives no thread.
+    /// The thread cannot be spawned.
     #[error("cannot start the archive thread: {0}")]
     Thread(#[from] io::Error),
 }
 
-/// The thread that speaks to the object store.
+/// The object store thread.
 pub struct ArchiveThread {
     archive: Archive,
     thread: JoinHandle<()>,
@@ -91,12 +91,12 @@ impl ArchiveThread {
         Ok(ArchiveThread { archive, thread, stop })
     }
 
-    /// The way to it for a core.
+    /// A handle for one core.
     pub fn archive(&self) -> Archive {
         self.archive.clone()
     }
 
-    /// Ends whatever waits for the store.
+    /// Cancels all pending store requests.
     pub fn close(&self) {
         self.archive.courier.close();
     }
@@ -121,7 +121,7 @@ fn load_attachment(data: &Path, cluster: ClusterId, section: &ArchiveSection) ->
         write_file(&file, location.as_bytes(), 0o644).map_err(|error| format!("{}: {error}", file.display()))
     };
     let attachment = Attachment::new(cluster, section.when == When::Asked, is_attached, persist);
-    // Checked before the cores start: with archiving off, they release their logs.
+    // Checked before the cores start: with archiving off, they release their WALs.
     let has_switch = |directory: &str| Path::new(directory).join(names::switch(cluster)).exists();
     if !attachment.is_on() && url.strip_prefix("file://").is_some_and(has_switch) {
         attachment.turn_on();
@@ -129,7 +129,7 @@ fn load_attachment(data: &Path, cluster: ClusterId, section: &ArchiveSection) ->
     attachment
 }
 
-/// A directory without what a former process has left there.
+/// Clears a directory of a previous process's files.
 fn emptied(path: PathBuf) -> Result<PathBuf, ArchiveError> {
     match std::fs::remove_dir_all(&path) {
         Err(source) if source.kind() != io::ErrorKind::NotFound => {

@@ -23,18 +23,18 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The least memory for tables that a shard needs.
+/// Minimum memtable budget per shard.
 const TABLE_BYTES_MIN: u64 = 16 << 20;
-/// A node that is down may come back, and its copies need not be made anew.
+/// A node that returns within this time needs no re-replication.
 const REPLACE_AFTER_SECONDS: u32 = 300;
-/// What a partition may be allowed to take.
+/// Allowed range of the per-partition throughput limit.
 const PARTITION_UNITS: RangeInclusive<u32> = 100..=1_000_000;
 
 /// The whole configuration of a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
-    /// How the log of the process is written.
+    /// The process log format.
     #[serde(default)]
     pub log: LogFormat,
     /// This node.
@@ -46,13 +46,13 @@ pub struct NodeConfig {
     /// Budgets of each shard.
     #[serde(default)]
     pub storage: StorageSection,
-    /// Who may take how much.
+    /// Admission control.
     #[serde(default)]
     pub admission: AdmissionSection,
     /// The archive, if one is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveSection>,
-    /// Where operators may look, if anywhere. The process that runs the node serves it.
+    /// The optional admin endpoint, served by the host process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin: Option<AdminSection>,
 }
@@ -65,13 +65,13 @@ pub struct NodeSection {
     pub id: u32,
     /// Directory of its data; a relative path is relative to the file.
     pub data: PathBuf,
-    /// IP address on which it listens, if its host does not say that.
+    /// The listen address, if different from what its host implies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listen: Option<IpAddr>,
-    /// Whether each shard's thread is bound to a processor of its own.
+    /// Whether each shard's thread is pinned to its own CPU.
     #[serde(default = "yes")]
     pub pin: bool,
-    /// The node whose copies this one takes over, because its disk is lost.
+    /// The node with a lost disk whose replicas this one takes over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u32>,
 }
@@ -80,24 +80,24 @@ pub struct NodeSection {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterSection {
-    /// 32 hexadecimal digits, drawn when the cluster was formed.
+    /// 32 random hexadecimal digits, chosen at bootstrap.
     pub id: String,
-    /// The nodes that hold partition 0 when the cluster is formed, on their shards 0; the first should lead. A node
-    /// that joins later needs none: the others tell it where partition 0 is.
+    /// The nodes whose shard 0 holds partition 0 at bootstrap; the first is the preferred leader. Nodes that join later
+    /// learn its location from the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub catalogue_nodes: Vec<u32>,
-    /// Whether the cluster is being formed. If so, its catalogue nodes, and only they, found partition 0. Never set
-    /// this again for a node with an emptied disk: it would found partition 0 anew and forget its promises.
+    /// Whether to bootstrap the cluster: only the catalogue nodes then create partition 0. Never set this again on a
+    /// node with a wiped disk: it would recreate partition 0 without its promises.
     #[serde(default)]
     pub form: bool,
-    /// How long a node may be down before its copies are made on others.
+    /// How long a node may be down before its replicas are recreated elsewhere.
     #[serde(default = "replace_after_default")]
     pub replace_after_seconds: u32,
-    /// Who answers look-ups: metadata servers of their own, and first shards of nodes. Without any, the shards that hold
-    /// partition 0 do.
+    /// The metadata servers: dedicated ones, or the first shards of nodes. If empty, the shards that hold partition 0
+    /// serve look-ups.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub metadata: Vec<String>,
-    /// This node, and others that it may ask for the rest.
+    /// This node, and seed nodes for discovering the rest.
     pub nodes: Vec<NodeEntry>,
 }
 
@@ -105,24 +105,24 @@ pub struct ClusterSection {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct StorageSection {
-    /// Size of a log segment; fixed when the node is formatted.
+    /// WAL segment size; fixed when the node is formatted.
     pub wal_segment_bytes: u64,
-    /// Space for the log; writes are refused beyond it.
+    /// WAL space limit; writes are rejected beyond it.
     pub wal_bytes_max: u64,
-    /// Memory for tables; writes are refused beyond it.
+    /// Memtable budget; writes are rejected beyond it.
     #[serde(alias = "memtable_bytes_max")]
     pub table_bytes_max: u64,
-    /// Space for the trees of tables; writes are refused some time after it is full.
+    /// Page file size limit; writes are rejected some time after it is reached.
     pub page_bytes_max: u64,
-    /// Memory for pages of trees.
+    /// Page cache size.
     pub page_cache_bytes: u64,
-    /// How fast all stored data is read, over and over, to find damage; 0 turns this off.
+    /// Read rate of the continuous scrub; 0 disables it.
     pub scrub_bytes_per_second: u64,
-    /// How long after its time an item is deleted that expires.
+    /// Delay between an item's expiry and its deletion.
     pub ttl_delay_seconds: u32,
-    /// How many items expire in a second.
+    /// Maximum TTL deletions per second.
     pub ttl_deletes_per_second: u32,
-    /// How fast items are read for new indexes.
+    /// Read rate of index backfills.
     #[serde(alias = "index_backfill_bytes_per_second")]
     pub index_fill_bytes_per_second: u64,
     /// Size at which a partition is split. Written only if set, so that earlier releases can read the file.
@@ -147,13 +147,13 @@ impl Default for StorageSection {
     }
 }
 
-/// Who may take how much of the node.
+/// Admission control settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct AdmissionSection {
-    /// Whether requests are refused that exceed a limit. They are counted anyway.
+    /// Whether requests over a limit are throttled. They are metered either way.
     pub throttle: bool,
-    /// What one partition may take in a second, in write units. A read unit counts as a third of one.
+    /// Throughput limit per partition, in write units per second. A read unit counts as a third.
     pub partition_units: u32,
 }
 
@@ -167,7 +167,7 @@ fn yes() -> bool {
     true
 }
 
-/// How long a node may be down by default before its copies are made on others, in seconds.
+/// Default downtime in seconds before a node's replicas are recreated elsewhere.
 pub fn replace_after_default() -> u32 {
     REPLACE_AFTER_SECONDS
 }
@@ -181,7 +181,7 @@ impl NodeConfig {
         NodeConfig::load_with(path, &Overrides::default())
     }
 
-    /// Does the same with values that count more than those of the file.
+    /// The same, with overrides applied.
     ///
     /// # Errors
     /// See [`ConfigError`].
@@ -195,7 +195,7 @@ impl NodeConfig {
         Ok(config)
     }
 
-    /// Gives shards less memory than usual on a small machine, unless the file says how much they get.
+    /// Reduces the default shard memory on a small machine. Explicit values are kept.
     fn fit(&mut self, given: &toml::Table, memory_bytes: u64) {
         let shards = self.own().shards;
         let storage = &mut self.storage;
@@ -291,7 +291,7 @@ impl NodeConfig {
         cluster_id(&self.cluster.id)
     }
 
-    /// How long a node may be down before its copies are made on others.
+    /// How long a node may be down before its replicas are recreated elsewhere.
     pub fn replace_after(&self) -> Duration {
         Duration::from_secs(self.cluster.replace_after_seconds.into())
     }
@@ -305,8 +305,8 @@ impl NodeConfig {
         own.expect("a checked configuration lists the node itself")
     }
 
-    /// The IP address on which this node listens. The name of a machine often leads the machine itself to an address
-    /// that only it can reach, so a node whose host is a name listens on all addresses.
+    /// This node's listen address. A machine's own name often resolves to a loopback address, so a node configured by
+    /// host name listens on all addresses.
     ///
     /// # Panics
     /// If [`NodeConfig::check`] was not passed.
@@ -315,10 +315,10 @@ impl NodeConfig {
         self.node.listen.or_else(host).unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED))
     }
 
-    /// Takes those new values that count at once; says what they are, and what needs a restart.
+    /// Applies the reloadable values. Returns which changes took effect and which need a restart.
     ///
     /// # Errors
-    /// A value that cannot be compared, such as a path that is not UTF-8. Then nothing is taken.
+    /// A value that cannot be compared, such as a non-UTF-8 path. Nothing is applied then.
     pub fn take_over(&mut self, new: &NodeConfig) -> Result<Changes, ConfigError> {
         let mut now = self.clone();
         now.cluster.replace_after_seconds = new.cluster.replace_after_seconds;
@@ -337,12 +337,12 @@ impl NodeConfig {
         Ok(changes)
     }
 
-    /// The nodes as messages name them.
+    /// The nodes' addresses in wire form.
     pub fn addresses(&self) -> Vec<NodeAddress> {
         self.cluster.nodes.iter().map(NodeAddress::from).collect()
     }
 
-    /// The members that partition 0 is founded with.
+    /// The initial members of partition 0.
     pub fn catalogue(&self) -> Vec<Seat> {
         let seat = |(at, &node): (usize, &u32)| {
             let member = u32::try_from(at + 1).expect("there are at most three");

@@ -1,9 +1,9 @@
-//! Whether a node can do its work, as its shards see it: what `/readyz` and `/livez` of the node say.
+//! Node health as its shards report it, for `/readyz` and `/livez`.
 //!
-//! It can as long as some partition that it holds has a leader that answers. A node may be cut off because the others
-//! are down, or because nobody accepts its certificates; then it leads nothing and knows no leader. A node whose disk
-//! is full only reads and deletes, and is not ready either. Nor is one that should answer look-ups, and for long has not
-//! known all tables. After a restart, a node is ready only once its replicas have caught up.
+//! A node is ready while at least one of its partitions has a reachable leader. It may be isolated because its peers
+//! are down or reject its certificates; it then neither leads nor knows a leader. It is also not ready if its disk is
+//! full (it only reads and deletes), or if it serves look-ups and its map has been incomplete for long. After a restart
+//! it is ready only once its replicas have caught up.
 
 use crate::links::Links;
 use crate::shard::CoreShard;
@@ -12,8 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// A shard counts as cut off after this many checks in a row, one a second, in which no partition had a leader. An
-/// election takes less time.
+/// A shard is isolated after this many consecutive checks, one per second, without any leader. Longer than an election.
 const LOOKS: u32 = 4;
 /// A map counts as incomplete after this many such checks. Reading all of it takes less time.
 const MAP_LOOKS: u32 = 10;
@@ -27,18 +26,18 @@ pub struct Health {
     pulse: Arc<Pulse>,
 }
 
-/// For how many checks in a row a core has had to refuse look-ups, because it did not know all tables.
+/// Consecutive checks in which a core rejected look-ups because its map was incomplete.
 #[derive(Debug, Default)]
 pub struct MapHealth(AtomicU32);
 
 impl MapHealth {
-    /// Takes note of whether it has to do so now.
+    /// Records one check.
     pub fn look(&self, lacks_tables: bool) {
         let looks = if lacks_tables { self.0.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
         self.0.store(looks, Ordering::Relaxed);
     }
 
-    /// Whether that is so for a moment at most.
+    /// Fails if the map has been incomplete for too long.
     ///
     /// # Errors
     /// What to do about it.
@@ -52,7 +51,7 @@ impl MapHealth {
     }
 }
 
-/// What a shard has seen last.
+/// A shard's last reported state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Seen {
     /// It holds no partition.
@@ -66,7 +65,7 @@ enum Seen {
 }
 
 impl Health {
-    /// Nothing was seen yet.
+    /// Starts with no reports.
     pub fn new(shards: u16) -> Health {
         Health {
             shards: Mutex::new(vec![Seen::CutOff(None); shards.into()]),
@@ -76,12 +75,12 @@ impl Health {
         }
     }
 
-    /// Whether the shards move on.
+    /// The shards' heartbeats.
     pub fn pulse(&self) -> Arc<Pulse> {
         self.pulse.clone()
     }
 
-    /// Takes note of the present state of a shard. It asks for this once a second, whatever else it does.
+    /// Records a shard's current state. Each shard calls this once per second.
     pub fn look(&self, index: usize, shard: &CoreShard, links: &Links) {
         self.pulse.beat(index, Instant::now());
         match shard.is_disk_full() {
@@ -90,7 +89,7 @@ impl Health {
         }
     }
 
-    /// Takes note of whether a shard has to refuse look-ups, because it does not know all tables.
+    /// Records whether a shard rejects look-ups because its map is incomplete.
     pub fn look_at_map(&self, index: usize, lacks_tables: bool) {
         self.maps[index].look(lacks_tables);
     }
@@ -115,10 +114,10 @@ impl Health {
         };
     }
 
-    /// Whether the node can do its work.
+    /// Checks readiness.
     ///
     /// # Errors
-    /// Why it cannot.
+    /// Why the node is not ready.
     pub fn get(&self) -> Result<(), String> {
         self.check_partitions()?;
         if self.catching_up.iter().any(|shard| shard.load(Ordering::Relaxed)) {

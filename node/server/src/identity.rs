@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Whose certificate it must be.
+/// The expected subject of the certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     /// This node's.
@@ -22,7 +22,7 @@ pub enum Owner {
 }
 
 impl Owner {
-    /// What the certificate must carry, for a person.
+    /// The names that the certificate must carry, for error messages.
     fn names(self) -> String {
         match self {
             Owner::Node(node) => format!("the names {SERVER_NAME} and {}", node_name(node)),
@@ -54,26 +54,26 @@ pub enum IdentityError {
     /// A file cannot be read.
     #[error(transparent)]
     Read(#[from] PemError),
-    /// The certificate belongs to somebody else.
+    /// The certificate has the wrong subject.
     #[error("tls.certificate = {} was not issued for {owner}: it must contain {}", path.display(), owner.names())]
     Other {
         /// The file.
         path: PathBuf,
-        /// Who should present it.
+        /// The expected subject.
         owner: Owner,
     },
     /// The files are not certificates and a key that belong together.
     #[error("certificates: {0}")]
     Tls(#[from] TlsError),
-    /// Nobody would accept the certificate.
+    /// Peers would reject the certificate.
     #[error("tls.certificate = {}: {source}", path.display())]
     Unusable {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: UnusableCertificate,
     },
-    /// Nothing can look after the files.
+    /// The watcher thread cannot be spawned.
     #[error("thread: {0}")]
     Thread(io::Error),
 }
@@ -81,17 +81,17 @@ pub enum IdentityError {
 /// The certificates that the process presents, on connections in both directions.
 #[derive(Clone)]
 pub struct Identity {
-    /// For connections that others open.
+    /// For inbound connections.
     pub server: Arc<rustls::ServerConfig>,
-    /// For connections that this side opens.
+    /// For outbound connections.
     pub client: Arc<rustls::ClientConfig>,
     /// The key that lets peers connected before a restart learn of the restart at once.
     pub reset_key: [u8; 32],
 }
 
 impl Identity {
-    /// Reads the files that a configuration names, and looks after them: the receiver has the newest identity
-    /// that could be used, until the renewal is dropped.
+    /// Reads and watches the configured files. The receiver holds the newest usable identity until the renewal is
+    /// dropped.
     ///
     /// # Errors
     /// See [`IdentityError`].
@@ -133,7 +133,8 @@ impl Identity {
         })
     }
 
-    /// The same, if others would accept the certificate. At the start there is nothing better that could stay in use.
+    /// The same, but also checks that peers would accept the certificate. At startup there is no previous one to fall
+    /// back on.
     fn renewed(owner: Owner, section: &TlsSection, pem: &Pem) -> Result<Identity, IdentityError> {
         let unusable = |source| IdentityError::Unusable { path: section.certificate.clone(), source };
         check(&pem.ca, &pem.certificate, now_s()).map_err(unusable)?;
@@ -146,7 +147,7 @@ mod tests {
     use super::*;
     use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
-    /// An authority, and the identity of node 3 that it has signed.
+    /// A CA and an identity it issued for node 3.
     fn made() -> (Issuer<'static, KeyPair>, Pem) {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -4,7 +4,7 @@ use evenkeel_process::keys::{
     ADMIN, Key, LOG, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section, Takes, tls,
 };
 
-/// All of them.
+/// All keys, by section.
 pub const KEYS: &[Section] = &[
     Section { name: "", is_list: false, text: "", keys: &[LOG] },
     Section { name: "node", is_list: false, text: "This node.", keys: NODE },
@@ -230,7 +230,7 @@ mod tests {
     use crate::config::NodeConfig;
     use evenkeel_process::keys::check;
 
-    /// A file with nothing that may be left out, but for the section that has defaults of its own.
+    /// A minimal file, plus the section that has its own defaults.
     const LEAST: &str = r#"
         node = { id = 1, data = "data" }
         tls = { ca = "ca.pem", certificate = "node.pem", key = "node.key" }

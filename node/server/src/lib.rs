@@ -1,17 +1,17 @@
-//! The storage node: a process that owns shards, answers for their partitions over QUIC, and, where it
-//! holds partition 0, runs the control plane beside it.
+//! The storage node: a process that owns shards, serves their partitions over QUIC, and runs the control plane if it
+//! holds partition 0.
 //!
-//! - [`config`] is the node's configuration; it is checked as a whole before anything is started.
+//! - [`config`] is the node's configuration, fully validated before anything starts.
 //! - A shard (`shard.rs`) is one core's thread: disk, engine, partitions, endpoint.
 //! - `transport.rs` connects `evenkeel-node-service`, which handles all requests, to QUIC. `links` carries replication,
-//!   and `peers.rs` calls to other shards.
+//!   and `peers.rs` RPCs to other shards.
 //! - `archive.rs` is the thread that accesses the archive's object store.
 //! - [`metadata`] runs a dedicated metadata server.
 //!
-//! A shard listens only when its log has been read and its partitions are open. If the log of one shard fails, the
-//! whole node stops: better no answer than a wrong one.
+//! A shard listens only after its WAL is replayed and its partitions are open. If one shard's WAL fails, the whole node
+//! stops rather than risk a wrong response.
 //!
-//! This crate knows nothing of HTTP, of DynamoDB's JSON, or of how a client finds a partition.
+//! This crate knows nothing of HTTP, DynamoDB's JSON or client routing.
 
 mod archive;
 pub mod config;

@@ -1,4 +1,4 @@
-//! Metrics of a core that keeps a map of all partitions. Others show none of them.
+//! Partition map metrics, exported only by cores that keep a map.
 
 use evenkeel_control::metadata::Keeper;
 use evenkeel_driver::GlommioRuntime;
@@ -6,7 +6,7 @@ use evenkeel_node_service::lookups;
 use evenkeel_process::Metric;
 use metrics::{Counter, Gauge, Label};
 
-/// Numbers that only rise.
+/// The counters.
 const COUNTERS: [Metric; 3] = [
     Metric::counter("evenkeel_metadata_lookups_total", "Table and partition lookups served."),
     Metric::counter(
@@ -18,7 +18,7 @@ const COUNTERS: [Metric; 3] = [
         "Entries repaired by anti-entropy with other metadata servers.",
     ),
 ];
-/// Numbers that rise and fall.
+/// The gauges.
 const GAUGES: [Metric; 4] = [
     Metric::gauge(
         "evenkeel_metadata_whole",
@@ -34,14 +34,14 @@ pub fn metrics() -> impl Iterator<Item = Metric> {
     COUNTERS.into_iter().chain(GAUGES)
 }
 
-/// Copies the numbers of one map.
+/// Publishes one map's metrics.
 pub struct MapReporter {
     counters: [Counter; COUNTERS.len()],
     gauges: [Gauge; GAUGES.len()],
 }
 
 impl MapReporter {
-    /// Takes the handles of a core with these labels.
+    /// Registers a core's handles with these labels.
     pub fn new(own: &[Label]) -> MapReporter {
         MapReporter {
             counters: COUNTERS.map(|metric| metric.rising(own.to_vec())),
@@ -49,7 +49,8 @@ impl MapReporter {
         }
     }
 
-    /// Copies the numbers as they are now. The core `answers` look-ups, or only keeps the map; or it has none any more.
+    /// Publishes the current values. `answers` is whether the core serves look-ups; `keeper` is `None` once it has no
+    /// map.
     pub fn report(&self, keeper: Option<&Keeper<GlommioRuntime>>, answers: bool, look_ups: u64) {
         let map = keeper.map(lookups::describe).unwrap_or_default();
         if let Some(counts) = keeper.map(Keeper::counts) {

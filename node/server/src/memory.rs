@@ -1,10 +1,10 @@
-//! How much memory shards get, compared with what the machine has.
+//! Sizes shard memory to fit the machine.
 
-/// One part in this many is kept from the shards, for buffers, connections, the program and other processes.
+/// 1/N of memory is reserved for buffers, connections, code and other processes.
 const PART_TO_REST: u64 = 4;
 
-/// The memory that each shard of a node gets for its tables by default, and the same again for pages: the usual amount,
-/// or its share of the machine if that is less.
+/// The default memtable budget per shard, which is also the page cache size: `usual`, or its share of the machine if
+/// less.
 pub fn share_bytes(usual: u64, least: u64, memory_bytes: u64, shards: u16) -> u64 {
     let given = memory_bytes - memory_bytes / PART_TO_REST;
     usual.min(given / 2 / u64::from(shards.max(1))).max(least)

@@ -1,7 +1,7 @@
-//! A metadata server of its own: a process that knows where all tables and partitions are, and answers nothing but
-//! look-ups. It has no disk. What it knows it learns from the nodes, anew at each start.
+//! A dedicated metadata server: a diskless process that serves only table and partition look-ups. It rebuilds its map
+//! from the nodes at each start.
 //!
-//! Small clusters need none: the nodes that hold the catalogue answer look-ups beside their other work.
+//! Small clusters need none: the catalogue's nodes also serve look-ups.
 
 pub mod config;
 mod keys;
@@ -23,7 +23,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Instant;
 use tokio::sync::watch;
 
-/// What stands for a node's number where errors name one.
+/// The placeholder node id in errors.
 const NO_NODE: u32 = 0;
 
 /// Checks that the certificate of a metadata server can be used, without starting anything.
@@ -40,14 +40,14 @@ pub struct MetadataHandle {
     map: Arc<MapHealth>,
     pulse: Arc<Pulse>,
     stop: watch::Sender<bool>,
-    /// Told by the core when it ends.
+    /// Signalled when the core exits.
     ended: tokio::sync::mpsc::Receiver<()>,
     renewal: Renewal,
     core: CoreHandle<Result<(), ShardError>>,
 }
 
-/// Starts a metadata server. Returns when it knows every table and partition. While the nodes are away this may take for
-/// ever; the start ends with [`NodeError::Stopped`] once `given_up` is true.
+/// Starts a metadata server and returns once its map is complete. Blocks while the nodes are unreachable; setting
+/// `given_up` cancels with [`NodeError::Stopped`].
 ///
 /// # Errors
 /// See [`NodeError`]; what had been started is stopped again.
@@ -71,7 +71,7 @@ pub fn start(config: MetadataConfig, given_up: &AtomicBool) -> Result<MetadataHa
     let placement = if config.metadata.pin { last_processor() } else { Placement::Unbound };
     let core = run_core(CoreConfig { name: "metadata".to_owned(), placement }, move |core| async move {
         let result = server::run(core, plan, move || {
-            // The start may have been given up a moment ago.
+            // Startup may just have been cancelled.
             let _ = ready.send(());
         })
         .await;
@@ -88,25 +88,25 @@ pub fn start(config: MetadataConfig, given_up: &AtomicBool) -> Result<MetadataHa
 }
 
 impl MetadataHandle {
-    /// Resolves when the server has ended by itself; it must then be stopped, which tells why.
+    /// Resolves when the server exits unexpectedly. It must then be stopped, which returns the cause.
     pub async fn ended(&mut self) {
         self.ended.recv().await;
     }
 
-    /// Whether the server can do its work.
+    /// Checks readiness.
     ///
     /// # Errors
-    /// Why it cannot, as far as it knows.
+    /// Why the server is not ready.
     pub fn health(&self) -> Result<(), String> {
         self.map.get()
     }
 
-    /// Whether its thread moves on.
+    /// Its thread's heartbeat.
     pub fn pulse(&self) -> Arc<Pulse> {
         self.pulse.clone()
     }
 
-    /// Says which new values of a configuration need a restart: so far all of them do.
+    /// Returns the changed values that need a restart: currently all of them.
     ///
     /// # Errors
     /// A value that cannot be compared.
@@ -114,12 +114,12 @@ impl MetadataHandle {
         self.config.changes(new)
     }
 
-    /// What operators should know of the server's certificates.
+    /// The operator warning about the server's certificates.
     pub fn certificate_remark(&self) -> Remark {
         self.renewal.remark()
     }
 
-    /// Stops the server. Its clients ask another one.
+    /// Stops the server. Its clients fail over to another.
     ///
     /// # Errors
     /// Why it had ended before, if it had.

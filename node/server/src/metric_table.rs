@@ -1,6 +1,6 @@
-//! Every metric of a node: its name, what it says, and where its value is read.
+//! All node metrics: name, help text and source.
 //!
-//! The help texts are those of `docs/metrics.md`; a test compares them.
+//! A test compares the help texts with `docs/metrics.md`.
 
 use crate::links::Links;
 use crate::map_metrics;
@@ -19,7 +19,7 @@ use evenkeel_storage::space::CacheCounts;
 use evenkeel_storage::{EngineStatistics, MergeCounts, ScrubCounts};
 use std::cell::Cell;
 
-/// What the numbers of a shard are read from.
+/// The sources of a shard's metrics.
 pub struct Sources<'a> {
     /// The shard itself.
     pub shard: &'a CoreShard,
@@ -27,13 +27,13 @@ pub struct Sources<'a> {
     pub requests: &'a RequestCounts,
     /// Links to other cores.
     pub links: &'a Links,
-    /// What partitions take.
+    /// Per-partition admission control.
     pub meters: &'a Meters<GlommioRuntime>,
-    /// What has followed partitions.
+    /// The index, TTL and transaction workers.
     pub changes: &'a Counts,
     /// Replicas and background jobs.
     pub health: &'a Sample,
-    /// The endpoint through which clients and other cores speak to this one.
+    /// This core's QUIC endpoint.
     pub endpoint: EndpointStatistics,
     /// The engine.
     pub engine: EngineStatistics,
@@ -41,28 +41,28 @@ pub struct Sources<'a> {
     pub merges: MergeCounts,
     /// The scrub.
     pub scrub: ScrubCounts,
-    /// Pages of trees in memory.
+    /// The page cache.
     pub cache: CacheCounts,
     /// Space on the disk.
     pub disk: DiskUse,
     /// Bytes that the shard may still store.
     pub room_bytes: u64,
-    /// What sends the log to the archive, if one is kept.
+    /// The archiver, if archiving is on.
     pub archiver: Option<&'a Archiver<UringDisk, GlommioRuntime>>,
-    /// Log that is not there yet.
+    /// WAL bytes not yet archived.
     pub unsent_bytes: u64,
-    /// How old that is.
+    /// Their age.
     pub unsent_seconds: u64,
 }
 
 impl Sources<'_> {
-    /// What the archiver has counted.
+    /// Reads an archiver counter.
     fn archived(&self, count: impl Fn(&evenkeel_archive::Counts) -> &Cell<u64>) -> u64 {
         self.archiver.map_or(0, |archiver| count(archiver.counts()).get())
     }
 }
 
-/// How a number is read.
+/// Reads one metric's value.
 pub type Read = fn(&Sources<'_>) -> u64;
 
 const fn counter(name: &'static str, help: &'static str, read: Read) -> (Metric, Read) {
@@ -78,18 +78,18 @@ pub const REQUESTS: Metric = Metric::counter("evenkeel_node_requests_total", "Re
 /// Refused requests by their kind.
 pub const REFUSALS: Metric =
     Metric::counter("evenkeel_node_refusals_total", "Requests rejected or redirected, by kind.");
-/// Requests that have to wait, by the reason.
+/// Throttled requests, by reason.
 pub const THROTTLED: Metric = Metric::counter(
     "evenkeel_throttled_requests_total",
     "Item requests throttled, by reason: key_range (partition limit), table (provisioned throughput), \
      on_demand (on-demand maximum) or no_room (CPU saturated).",
 );
-/// What native clients read of a table.
+/// Native clients' reads, by table.
 pub const NATIVE_READS: Metric = Metric::counter(
     "evenkeel_native_read_capacity_units_total",
     "Read capacity units consumed by native clients, by table id.",
 );
-/// What native clients write to a table.
+/// Native clients' writes, by table.
 pub const NATIVE_WRITES: Metric = Metric::counter(
     "evenkeel_native_write_capacity_units_total",
     "Write capacity units consumed by native clients, by table id.",
@@ -100,12 +100,12 @@ pub const CLUSTER_PARTITIONS: Metric = Metric::gauge(
     "Partitions by number of healthy replicas on running nodes: none, one, two or three. Reported by the \
      catalogue leader; 0 elsewhere.",
 );
-/// Copies that the cluster lacks.
+/// Missing replicas in the cluster.
 pub const CLUSTER_COPIES_MISSING: Metric = Metric::gauge(
     "evenkeel_cluster_copies_missing",
     "Replicas that the cluster has yet to create. Reported by the catalogue leader; 0 elsewhere.",
 );
-/// Replicas that do not count as copies.
+/// Replicas that are out of sync.
 pub const CLUSTER_OUT_OF_SYNC: Metric = Metric::gauge(
     "evenkeel_cluster_replicas_out_of_sync",
     "Replicas on running nodes that are out of sync. Reported by the catalogue leader; 0 elsewhere.",
@@ -125,7 +125,7 @@ pub const CLUSTER_NODES: Metric = Metric::gauge(
      leader; 0 elsewhere.",
 );
 
-/// Numbers that only rise.
+/// The counters.
 pub const COUNTERS: &[(Metric, Read)] = &[
     counter(
         "evenkeel_clock_corrections_total",
@@ -314,7 +314,7 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     }),
 ];
 
-/// Numbers that rise and fall.
+/// The gauges.
 pub const GAUGES: &[(Metric, Read)] = &[
     gauge("evenkeel_node_requests_under_way", "Requests in flight.", |s| s.requests.under_way()),
     gauge("evenkeel_node_connections", "Open connections of clients and nodes.", |s| {
@@ -416,7 +416,7 @@ pub const GAUGES: &[(Metric, Read)] = &[
     }),
 ];
 
-/// All metrics of a node. Metadata servers of their own have some of them.
+/// All node metrics. Dedicated metadata servers export a subset.
 pub fn metrics() -> Vec<Metric> {
     let mut all = vec![REQUESTS, REFUSALS, THROTTLED, NATIVE_READS, NATIVE_WRITES];
     all.extend([CLUSTER_PARTITIONS, CLUSTER_COPIES_MISSING, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC]);

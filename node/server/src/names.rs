@@ -1,8 +1,7 @@
-//! The addresses of hosts that have names.
+//! Host name resolution.
 //!
-//! Names are looked up again and again, because a machine may come back with another address. That is done by threads of
-//! their own: the answer may take seconds, and a core must not wait. A node does not lose the others when its name
-//! server is away: what was found last counts until there is a better answer.
+//! Names are re-resolved regularly, because a machine may return with a new address. Separate threads resolve them,
+//! since that can take seconds and cores must not block. During a DNS outage the last result stays in use.
 
 use evenkeel_driver::Core;
 use std::collections::HashMap;
@@ -11,31 +10,31 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long an answer is taken as it is.
+/// How long a result is cached.
 const FRESH: Duration = Duration::from_secs(2);
-/// How long a new answer is waited for if there is an old one.
+/// How long to wait for a new result when a stale one exists.
 const PATIENCE: Duration = Duration::from_millis(200);
-/// Interval between looks whether there is an answer.
+/// Polling interval for the result.
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
 
-/// Asks the system for the addresses of a name.
+/// The system resolver.
 type LookUp = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 
-/// The names that a process has looked up.
+/// A process's name cache.
 pub struct Names {
     known: Mutex<HashMap<String, Known>>,
     look_up: Box<LookUp>,
     fresh: Duration,
 }
 
-/// What is known of a name.
+/// A cache entry.
 #[derive(Default)]
 struct Known {
-    /// The last answer that was one.
+    /// The last successful result.
     addresses: Vec<IpAddr>,
-    /// Why there was none the last time.
+    /// The last error.
     fault: String,
-    /// When the last answer came.
+    /// When the last resolution finished.
     answered: Option<Instant>,
     is_asked: bool,
 }
@@ -54,10 +53,10 @@ impl Names {
         Names { known: Mutex::default(), look_up: Box::new(look_up), fresh }
     }
 
-    /// The address of a host for a socket that is bound to `local`. This may take as long as the system likes.
+    /// Resolves a host for a socket bound to `local`. Has no timeout of its own.
     ///
     /// # Errors
-    /// Why there is none, in words for a person.
+    /// A human-readable reason.
     pub async fn find(self: &Arc<Self>, core: &Core, host: &str, local: IpAddr) -> Result<IpAddr, String> {
         let addresses = match host.parse() {
             Ok(address) => vec![address],
@@ -77,7 +76,7 @@ impl Names {
         })
     }
 
-    /// What is known of a name, if whoever asks need not wait for more.
+    /// The cached result, or `None` if the caller should keep waiting.
     fn look(self: &Arc<Self>, name: &str, waited: Duration) -> Option<Result<Vec<IpAddr>, String>> {
         let mut all = self.lock();
         let known = all.entry(name.to_owned()).or_default();
@@ -119,8 +118,8 @@ impl Known {
     }
 }
 
-/// The address to which a socket can send, in the form that it needs. IPv4 comes first: a node that listens on all IPv6
-/// addresses hears both.
+/// Picks an address that the socket can send to, in its address family. Prefers IPv4: a node on the IPv6 wildcard
+/// accepts both.
 fn reachable(addresses: &[IpAddr], local: IpAddr) -> Option<IpAddr> {
     let (four, six) = (addresses.iter().find(|a| a.is_ipv4()), addresses.iter().find(|a| a.is_ipv6()));
     match (local, four) {

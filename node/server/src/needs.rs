@@ -1,11 +1,11 @@
-//! What a node asks of its machine.
+//! A node's resource requirements.
 
 use crate::config::NodeConfig;
 use evenkeel_driver::findings::{self, Finding};
 use evenkeel_driver::{Limits, Needs, memory_bytes};
 
 impl NodeConfig {
-    /// What the node is going to ask of its machine.
+    /// The node's resource requirements.
     ///
     /// # Panics
     /// If [`NodeConfig::check`] was not passed.
@@ -21,7 +21,7 @@ impl NodeConfig {
     }
 }
 
-/// Logs what does not keep the node from starting, but will stop it some day.
+/// Warns of shortages that allow startup but will stop the node later.
 pub fn warn_of_shortage(config: &NodeConfig, limits: Limits) {
     let needs = config.needs();
     let memory = |bytes| findings::memory(bytes, needs.memory_bytes, needs.memory_settings);

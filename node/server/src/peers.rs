@@ -1,5 +1,5 @@
-//! Calls from this shard to others, over connections that are made when first needed and made again
-//! when lost. A call is one frame there and one back, matched by request id.
+//! RPCs from this shard to others, over connections that are opened on demand and reopened when lost. A call is one
+//! request and one response frame, matched by request id.
 
 use crate::names::Names;
 use evenkeel_control::{CallError, DropGuard, Nodes};
@@ -17,10 +17,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// Lets one task at a time open a connection to a shard; holds when and why that failed last.
+/// Serialises connection attempts to a shard, and holds the time and error of the last failure.
 type Gate = Rc<tokio::sync::Mutex<Option<(u64, CallError)>>>;
 
-/// The connections of one shard to others, and the requests that wait for an answer on the connections it has opened.
+/// A shard's outbound connections and their pending requests.
 pub struct Peers {
     core: Core,
     endpoint: Endpoint,
@@ -75,7 +75,7 @@ impl Peers {
         })
     }
 
-    /// Takes an answer that arrived on a connection this shard opened.
+    /// Handles a response on an outbound connection.
     pub fn answered(&self, connection: ConnectionId, frame: Frame) {
         let mut waiting = self.waiting.borrow_mut();
         let request_id = frame.header.request_id;
@@ -87,7 +87,7 @@ impl Peers {
         }
     }
 
-    /// Takes note that a connection is gone, and tells everybody who waits on it.
+    /// Handles a closed connection and fails its pending requests.
     pub fn closed(&self, connection: ConnectionId) {
         self.links.borrow_mut().retain(|_, lane| lane.id().connection != connection);
         self.waiting.borrow_mut().retain(|_, (asked, _)| *asked != connection);
@@ -103,7 +103,7 @@ impl Peers {
         if let Some(lane) = self.links.borrow().get(&place) {
             return Ok(lane.clone());
         }
-        // If another task has tried in vain since this one asked, this one need not try as well.
+        // Reuse the error of an attempt that failed after this call began.
         if let Some((_, error)) = failed.as_ref().filter(|(at_ns, _)| *at_ns >= asked_ns) {
             return Err(error.clone());
         }
@@ -127,7 +127,7 @@ impl Peers {
         failed.as_ref().map(|(_, error)| error.to_string())
     }
 
-    /// Limits the time, because a handshake on its own would be given up much later.
+    /// Applies a timeout, because the handshake's own is much longer.
     async fn open_in_time(&self, place: Place) -> Result<Lane, CallError> {
         let late = || CallError::Unreachable {
             place,
@@ -136,7 +136,7 @@ impl Peers {
         self.core.runtime().within(PEER_CALL_TIMEOUT, self.open(place)).await.unwrap_or_else(|| Err(late()))
     }
 
-    /// Opens a connection of its own to a shard, greets it, and yields its first lane.
+    /// Opens a dedicated connection to a shard, performs the handshake and returns the first lane.
     ///
     /// # Errors
     /// [`CallError::Unknown`] and [`CallError::Unreachable`].
@@ -145,7 +145,7 @@ impl Peers {
         let unreachable = |reason: String| CallError::Unreachable { place, reason };
         let local = self.endpoint.local_addr().ip();
         let address = match place.node == self.own {
-            // Its host may lead its own machine to an address on which it does not listen.
+            // Its own host name may resolve locally to an address it does not listen on.
             true => on_this_machine(local),
             false => self.names.find(&self.core, &host, local).await.map_err(unreachable)?,
         };
@@ -162,13 +162,13 @@ impl Peers {
         }
     }
 
-    /// Introduces this shard, and takes note of what the other side says about the cluster.
+    /// Performs the handshake and records the peer's cluster information.
     async fn greet(&self, lane: &Lane, place: Place) -> Result<(), String> {
         let frame = self.exchange(lane, &encoder(&hello(self.cluster, self.incarnation))).await?;
         accept_welcome(&frame, place, &self.nodes)
     }
 
-    /// Asks the shards that hold the catalogue, except `own`, where a node is. Their answers are noted when they arrive.
+    /// Requests a node's address from the catalogue's shards, except `own`. Responses are recorded asynchronously.
     pub fn look_for(self: &Rc<Self>, node: NodeId, own: Place) {
         tracing::debug!(%node, "looking up node address");
         for holder in self.nodes.holders() {
@@ -183,7 +183,7 @@ impl Peers {
         }
     }
 
-    /// Takes note of what a shard says about the cluster now.
+    /// Repeats the handshake to refresh the cluster information.
     ///
     /// # Errors
     /// [`CallError::Unknown`] and [`CallError::Unreachable`].
@@ -195,15 +195,15 @@ impl Peers {
         })
     }
 
-    /// Sends a request on a lane that this shard has opened, and waits for the answer.
+    /// Sends a request on an outbound lane and waits for the response.
     ///
     /// # Errors
-    /// Why there is no answer, in words for a person.
+    /// A human-readable reason.
     pub async fn exchange(&self, lane: &Lane, request: Encoder<'_>) -> Result<Frame, String> {
         let request_id = self.next_request.replace(self.next_request.get() + 1);
         let (sender, receiver) = oneshot::channel();
         self.waiting.borrow_mut().insert(request_id, (lane.id().connection, sender));
-        // Whoever asks may give up earlier.
+        // The caller may cancel.
         let _end = DropGuard(|| {
             self.waiting.borrow_mut().remove(&request_id);
         });
@@ -218,7 +218,7 @@ impl Peers {
     }
 }
 
-/// Where other cores of the same node are, which listen on the same address.
+/// The address for reaching this node's other cores, which share its listen address.
 fn on_this_machine(listen: IpAddr) -> IpAddr {
     match listen {
         IpAddr::V4(any) if any.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -227,7 +227,7 @@ fn on_this_machine(listen: IpAddr) -> IpAddr {
     }
 }
 
-/// What has become of a connection, with the reason, if there is one.
+/// Describes a lost connection, with the reason if known.
 fn lost(connection: &Connection) -> String {
     let reason = connection.lost().map(|reason| format!(": {reason}"));
     format!("the connection was lost{}", reason.unwrap_or_default())

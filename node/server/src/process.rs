@@ -1,4 +1,4 @@
-//! The node's threads: starts one core for each shard, reports when all listen, and stops them in order.
+//! The node's threads: starts one core per shard, reports when all listen, and stops them gracefully.
 
 use crate::archive::{ArchiveError, ArchiveThread};
 use crate::config::{ConfigError, NodeConfig};
@@ -20,18 +20,18 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The exit status of a node's process if the cluster has removed the node for good. Starting it again is useless.
+/// Exit status of a node that was permanently removed from the cluster. It should not be restarted.
 pub const REMOVED_STATUS: u8 = 3;
 /// Default size at which a partition is split.
 const PARTITION_BYTES_MAX: u64 = 10 << 30;
-/// How often a start checks whether it has been given up.
+/// Polling interval for startup cancellation.
 const START_LOOK_PAUSE: Duration = Duration::from_millis(20);
 
-/// What a node says whose file has not been changed after the first start.
+/// The warning for a configuration that still enables bootstrap after the first start.
 const STILL_FORMING: &str = "this node is already initialised, but its configuration still has form = true \
      under [cluster]. Set it to false: after a disk loss the node would create a second catalogue";
 
-/// Who has a fault. No node has the number 0: it stands for a metadata server of its own.
+/// Names the source of an error. Node 0 means a dedicated metadata server.
 fn named(node: u32, shard: Option<ShardId>) -> String {
     match (node, shard) {
         (0, _) => "the metadata server".to_owned(),
@@ -40,7 +40,7 @@ fn named(node: u32, shard: Option<ShardId>) -> String {
     }
 }
 
-/// Why a node or a metadata server did not start, or stopped by itself.
+/// Why a node or a metadata server did not start, or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// The configuration is wrong.
@@ -57,7 +57,7 @@ pub enum NodeError {
     Shards {
         /// The data directory.
         data: PathBuf,
-        /// Shards that are there.
+        /// Shards on disk.
         found: usize,
         /// Shards configured.
         configured: u16,
@@ -67,13 +67,13 @@ pub enum NodeError {
     Data {
         /// The data directory.
         data: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: std::io::Error,
     },
     /// The data directory cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The archive cannot be kept.
+    /// Archiving cannot start.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
     /// A core could not be started, or panicked.
@@ -84,13 +84,13 @@ pub enum NodeError {
         /// What happened.
         source: CoreError,
     },
-    /// It was told to stop before it had started.
+    /// Startup was cancelled.
     #[error("{} was stopped during startup", named(*.node, None))]
     Stopped {
         /// The node.
         node: u32,
     },
-    /// A shard did not start, or stopped by itself.
+    /// A shard did not start, or stopped unexpectedly.
     #[error("{}: {source}", named(*.node, Some(*.shard)))]
     Shard {
         /// The node.
@@ -128,21 +128,20 @@ pub fn check_identity(config: &NodeConfig) -> Result<(), NodeError> {
 /// A running node.
 pub struct NodeHandle {
     node: u32,
-    /// What is in force.
+    /// The effective configuration.
     config: NodeConfig,
     live: Arc<LiveSettings>,
     health: Arc<Health>,
     stop: watch::Sender<bool>,
-    /// Told by the first core that ends whether the cluster does not take the node in.
+    /// Sent by the first core to exit: whether the cluster rejected the node.
     ended: tokio::sync::mpsc::Receiver<bool>,
     renewal: Renewal,
     archive: Option<ArchiveThread>,
     cores: Vec<(ShardId, CoreHandle<Result<(), ShardError>>)>,
 }
 
-/// Starts a node. Returns when every shard has read its log and listens and, if the node is new, the cluster has taken
-/// it in. While the other nodes are away this may take for ever; the start ends with [`NodeError::Stopped`] once
-/// `given_up` is true.
+/// Starts a node. Returns once every shard has replayed its WAL and listens, and a new node has joined the cluster. May
+/// block while the other nodes are unreachable; setting `given_up` cancels with [`NodeError::Stopped`].
 ///
 /// # Errors
 /// See [`NodeError`]; what had been started is stopped again.
@@ -207,7 +206,7 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
     Err(NodeError::Stopped { node })
 }
 
-/// Waits until a core is ready; false if it has ended, or the start was given up.
+/// Waits until a core is ready; false if it exited or startup was cancelled.
 pub fn await_ready(is_ready: &mpsc::Receiver<()>, given_up: &AtomicBool) -> bool {
     loop {
         match is_ready.recv_timeout(START_LOOK_PAUSE) {
@@ -226,7 +225,7 @@ fn start_core(
     let name = format!("node{}-{}", plan.config.node.id, plan.shard);
     run_core(CoreConfig { name, placement }, move |core| async move {
         let result = shard::run(core, plan, move || {
-            // The start may have been given up because another shard failed.
+            // Startup may have been aborted because another shard failed.
             let _ = ready.send(());
         })
         .await;
@@ -235,21 +234,20 @@ fn start_core(
     })
 }
 
-/// The processor of a shard that is bound to one.
+/// The CPU of a pinned shard.
 fn processor_of(shard: ShardId) -> Placement {
     let granted = std::thread::available_parallelism().map_or(1, usize::from);
     placement(shard, &evenkeel_driver::processors(), granted)
 }
 
-/// The processor of a metadata server that is bound to one: the last, because a node beside it has the first ones.
+/// The CPU of a pinned metadata server: the last, because a co-located node uses the first ones.
 pub fn last_processor() -> Placement {
     let last = evenkeel_driver::processors().len().saturating_sub(1);
     processor_of(ShardId(u16::try_from(last).unwrap_or(u16::MAX)))
 }
 
-/// Binds a shard to one of the processors that the process may use. If a control group's quota grants the process the
-/// time of fewer processors, others probably share them all. Then the shard is not bound, because the scheduler finds a
-/// free processor better than a fixed rule.
+/// Pins a shard to one of the allowed CPUs. If the cgroup quota covers fewer CPUs, they are probably shared, so the
+/// shard stays unpinned: the scheduler finds an idle CPU better than a fixed rule.
 fn placement(shard: ShardId, processors: &[usize], granted: usize) -> Placement {
     match processors.len() {
         0 => Placement::Unbound,
@@ -259,27 +257,26 @@ fn placement(shard: ShardId, processors: &[usize], granted: usize) -> Placement 
 }
 
 impl NodeHandle {
-    /// Resolves when a shard has ended; the node must then be stopped, which tells why. Yields whether the reason is
-    /// that the cluster does not take the node in: then the others need not wait for it.
+    /// Resolves when a shard exits. The node must then be stopped, which returns the cause. Returns whether the cluster
+    /// rejected the node, in which case the others need not wait for it.
     pub async fn ended(&mut self) -> bool {
         self.ended.recv().await.unwrap_or_default()
     }
 
-    /// Whether the node can do its work.
+    /// Checks readiness.
     ///
     /// # Errors
-    /// Why it cannot, as far as the node knows.
+    /// Why the node is not ready.
     pub fn health(&self) -> Result<(), String> {
         self.health.get()
     }
 
-    /// Whether the shards move on.
+    /// The shards' heartbeats.
     pub fn pulse(&self) -> Arc<Pulse> {
         self.health.pulse()
     }
 
-    /// Takes those values of a configuration that can change while the node runs; says which they are, and which others
-    /// need a restart.
+    /// Applies the reloadable values. Returns which changes took effect and which need a restart.
     ///
     /// # Errors
     /// A value that cannot be compared.
@@ -289,12 +286,12 @@ impl NodeHandle {
         changes
     }
 
-    /// What operators should know of the node's certificates.
+    /// The operator warning about the node's certificates.
     pub fn certificate_remark(&self) -> Remark {
         self.renewal.remark()
     }
 
-    /// Stops every shard in order: no new requests, what was acknowledged is durable, files are closed.
+    /// Stops every shard gracefully: new requests are rejected, acknowledged writes are durable, files are closed.
     ///
     /// # Errors
     /// The first shard that had failed.

@@ -1,6 +1,6 @@
-//! Metrics of a shard: its numbers, copied once a second to handles that were taken once.
+//! Publishes a shard's metrics once per second through pre-registered handles.
 //!
-//! The request path adds to plain cells; nothing here runs on it. What there is to report stands in `metric_table.rs`.
+//! The request path only increments plain cells. The metrics are defined in `metric_table.rs`.
 
 use crate::links::Links;
 use crate::map_metrics::MapReporter;
@@ -22,7 +22,7 @@ use std::collections::HashMap;
 /// The values of the label `copies`.
 const COPIES: [&str; 4] = ["none", "one", "two", "three"];
 
-/// Copies one shard's numbers.
+/// Publishes one shard's metrics.
 pub struct Reporter {
     counters: Vec<Counter>,
     gauges: Vec<Gauge>,
@@ -31,16 +31,16 @@ pub struct Reporter {
     throttled: [Counter; Throttled::ALL.len()],
     jobs_failing: [Gauge; Job::ALL.len()],
     quarantined: HashMap<PartitionId, Gauge>,
-    /// What native clients have read of each table, and written.
+    /// Native clients' reads and writes, by table.
     natives: HashMap<TableId, [Counter; 2]>,
-    /// What only the leader of the catalogue knows; nothing on shards that have never been beside it.
+    /// Cluster-wide gauges; `None` until this shard has led the catalogue.
     cluster: Option<ClusterGauges>,
-    /// What is known of all partitions; nothing on shards that have never kept a map of them.
+    /// Partition map metrics; `None` until this shard has kept a map.
     map: Option<MapReporter>,
     own: Vec<Label>,
 }
 
-/// The whole cluster in a few numbers.
+/// Cluster-wide gauges.
 struct ClusterGauges {
     partitions: [Gauge; COPIES.len()],
     copies_missing: Gauge,
@@ -55,7 +55,7 @@ fn with(own: &[Label], name: &'static str, value: impl Into<String>) -> Vec<Labe
 }
 
 impl Reporter {
-    /// Takes the handles for this shard.
+    /// Registers this shard's handles.
     pub fn new(node: u32, shard: ShardId) -> Reporter {
         let own = vec![Label::new("node", node.to_string()), Label::new("shard", shard.to_string())];
         Reporter {
@@ -73,7 +73,7 @@ impl Reporter {
         }
     }
 
-    /// Copies the numbers as they are now. `room_bytes` is what the shard may still store.
+    /// Publishes the current values. `room_bytes` is the shard's free space.
     pub fn report(
         &mut self,
         service: &CoreService,
@@ -83,7 +83,7 @@ impl Reporter {
     ) {
         let (shard, archive) = (&*service.shard, &service.archive);
         let (archiver, archived) = (archive.archiver().ok(), archive.state());
-        // Before its first look the archiver does not know.
+        // Unknown before the archiver's first poll.
         let sent_ms = Some(archived.sent_ms).filter(|sent_ms| *sent_ms > 0);
         let unsent_ms = |sent_ms| (service.runtime.wall_ns() / 1_000_000).saturating_sub(sent_ms);
         // Calls to the object store are retried on another thread.
@@ -178,7 +178,7 @@ impl ClusterGauges {
     }
 }
 
-/// Logs which copies were found to hold something else than their leader.
+/// Logs the replicas found to differ from their leader.
 fn tell_of_differences(shard: &CoreShard) {
     for Difference { partition, mark, members: [leader, member], ranges } in shard.take_differences() {
         let count = ranges.len();

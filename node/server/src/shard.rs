@@ -42,13 +42,13 @@ pub type CoreService = evenkeel_node_service::Service<UringDisk, GlommioRuntime>
 /// A shard as it runs on a core.
 pub type CoreShard = Shard<UringDisk, GlommioRuntime>;
 
-/// Why a shard did not start, or stopped by itself.
+/// Why a shard did not start, or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum ShardError {
     /// The data directory could not be opened.
     #[error(transparent)]
     Disk(#[from] evenkeel_driver::OpenError),
-    /// The log could not be opened.
+    /// The WAL could not be opened.
     #[error("cannot open the WAL in {}: {source}", directory.display())]
     Engine {
         /// The shard's directory.
@@ -56,7 +56,7 @@ pub enum ShardError {
         /// What is wrong.
         source: OpenError,
     },
-    /// A partition in the log cannot be understood.
+    /// A partition in the WAL cannot be decoded.
     #[error(transparent)]
     Partitions(#[from] evenkeel_partition::OpenError),
     /// The UDP port could not be opened.
@@ -65,36 +65,36 @@ pub enum ShardError {
     /// The catalogue could not be created.
     #[error("the catalogue could not be created: {0}")]
     Catalogue(#[from] CreateError),
-    /// The cluster does not take the node in.
+    /// The cluster rejects the node.
     #[error("the cluster rejected this node: {0}")]
     Refused(Rejected),
     /// The shard has stopped while the node was running.
     #[error(transparent)]
     Stopped(#[from] Stopped),
-    /// The log failed while the shard was being closed.
+    /// The WAL failed while the shard was closing.
     #[error(transparent)]
     Log(#[from] WalFailed),
 }
 
-/// Everything that a shard's thread is given.
+/// The inputs of a shard's thread.
 pub struct ShardPlan {
     /// The node's configuration.
     pub config: Arc<NodeConfig>,
     /// What the node's shards share.
     pub node: NodeState,
-    /// The node's certificates, as they are now.
+    /// The node's current certificates.
     pub identity: watch::Receiver<Identity>,
-    /// The addresses of other nodes whose hosts have names.
+    /// The host name cache.
     pub names: Arc<Names>,
     /// Which shard.
     pub shard: ShardId,
-    /// What the node's disk is known by.
+    /// The identity of the node's disk.
     pub store: Store,
-    /// Where the shard says whether it can do its work.
+    /// Where the shard reports its health.
     pub health: Arc<Health>,
     /// The node's archive, if it keeps one.
     pub archive: Option<Archive>,
-    /// Turns true when the shard shall stop.
+    /// The shutdown signal.
     pub stop: watch::Receiver<bool>,
 }
 
@@ -191,7 +191,7 @@ async fn work(
     }
 }
 
-/// Bytes that this shard may still store: what its page file has to spare, and its part of what the file may grow by.
+/// The shard's free space: unused page file space plus its share of the space the file can grow into.
 fn room_bytes(plan: &ShardPlan, service: &CoreService) -> u64 {
     let (disk, storage) = (service.shard.disk_use(), &plan.config.storage);
     let growth = storage.page_bytes_max.saturating_sub(disk.used_bytes + disk.spare_bytes);
@@ -200,9 +200,9 @@ fn room_bytes(plan: &ShardPlan, service: &CoreService) -> u64 {
     disk.spare_bytes + growth.min(free)
 }
 
-/// Shows the newest certificates on new connections.
+/// Presents the newest certificates on new connections.
 pub fn renew_identity(endpoint: &Endpoint, identity: &mut watch::Receiver<Identity>) {
-    // An error means that nobody looks after the certificates any more, because the node stops.
+    // An error means that the certificate watcher is gone because the node is stopping.
     if !identity.has_changed().unwrap_or(false) {
         return;
     }
@@ -297,7 +297,7 @@ fn warn_of_slow_wake_ups(node: u32, disk: &UringDisk) {
     }
 }
 
-/// Logs which partitions have a broken copy here, and what becomes of them.
+/// Logs this shard's broken replicas and how each is handled.
 fn tell_of_broken(plan: &ShardPlan, shard: &CoreShard) {
     let (node, own) = (plan.config.node.id, plan.shard.0);
     for copy in shard.broken() {
@@ -305,8 +305,8 @@ fn tell_of_broken(plan: &ShardPlan, shard: &CoreShard) {
     }
 }
 
-/// Begins to look for damage in the background, at the pace that the configuration says. The search ends when the
-/// returned handle is dropped.
+/// Starts the background scrub at the configured rate. The scrub has ended once the returned handle has no strong
+/// references.
 fn begin_scrub(core: &Core, plan: &ShardPlan, engine: &Engine<UringDisk, GlommioRuntime>) -> Weak<()> {
     let (live, engine) = (plan.node.settings.clone(), engine.clone());
     let (node, shard, under_way) = (plan.config.node.id, plan.shard.0, Rc::new(()));

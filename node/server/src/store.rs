@@ -1,7 +1,7 @@
-//! The number by which a node's disk is known. It is drawn when the data directory is formatted.
+//! The random id of a node's disk, chosen when the data directory is formatted.
 //!
-//! A node whose disk was emptied has forgotten its promises, so nobody may take it for the node it was. The catalogue
-//! knows each node by this number, and refuses the node if it comes with another.
+//! A node with a wiped disk has lost its promises and must not resume its old identity. The catalogue records each
+//! node's disk id and rejects the node if it changes.
 
 use evenkeel_driver::write_file;
 use serde::{Deserialize, Serialize};
@@ -17,9 +17,9 @@ const FORMAT: &str = "format";
 /// A formatted data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Store {
-    /// Drawn when it was formatted.
+    /// The random id chosen when it was formatted.
     pub id: u128,
-    /// Whether that was just now, so that this node has never promised anything.
+    /// Whether it was just formatted, so the node has made no promises.
     pub is_fresh: bool,
 }
 
@@ -31,10 +31,10 @@ pub enum StoreError {
     File {
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// The file is not what was written there.
+    /// The file is malformed.
     #[error("{}: {reason}", path.display())]
     Malformed {
         /// The file.
@@ -72,7 +72,7 @@ struct StoreFile {
 }
 
 impl Store {
-    /// Reads the number of a data directory, or draws one if it holds nothing.
+    /// Reads a data directory's id, or generates one if the directory is empty.
     ///
     /// # Errors
     /// See [`StoreError`].

@@ -18,10 +18,10 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long answers to look-ups are kept back if nobody waits for them, so that several leave in one datagram. At a thousand
-/// look-ups a second, an acknowledgement is due after that time anyway.
+/// How long responses to background look-ups are delayed, so that several share a datagram. At 1,000 look-ups per
+/// second an acknowledgement is due by then anyway.
 const UNAWAITED_HELD: Duration = Duration::from_millis(5);
-/// Most of them that a core keeps back.
+/// Maximum delayed responses per core.
 const UNAWAITED_HELD_MAX: usize = 256;
 
 /// The connections of one core.
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn every_kind_of_request_is_counted_apart() {
         let kinds = (0..0x8000).filter_map(Kind::from_number);
-        // Nobody answers these.
+        // These get no response.
         let is_request = |kind: &Kind| *kind != Kind::Ping && !Links::takes(*kind as u16);
         let missing: Vec<Kind> = kinds.filter(is_request).filter(|kind| !COUNTED.contains(kind)).collect();
         assert!(missing.is_empty(), "{missing:?}");

@@ -1,4 +1,4 @@
-//! What a partition lets in when it has taken all that it may.
+//! Admission control of a partition at its throughput limit.
 
 use crate::common::{Asker, Cluster, find, refusal};
 use evenkeel_model::{AttributeValue, Attributes, encode_item};
@@ -9,7 +9,7 @@ use evenkeel_wire::message::{Attempt, Put, Terms, WriteToken};
 use std::sync::atomic::AtomicBool;
 
 const REFUSED: Option<RefusalCode> = Some(RefusalCode::KeyRangeThroughput);
-/// One such item costs what the partition may take in three seconds.
+/// One such item costs three seconds of the partition's throughput.
 const ITEM_BYTES: usize = 300 << 10;
 const TIMES: u64 = 5;
 
@@ -19,7 +19,7 @@ fn start(cluster: &Cluster) -> NodeHandle {
     evenkeel_node::start(config, &AtomicBool::new(false)).unwrap()
 }
 
-/// The refusals of writes that may have arrived before, each sent just after a new one was refused.
+/// The rejection codes of retried writes, each sent just after a new write was rejected.
 async fn repeat(asker: Asker, port: u16) -> Vec<Option<RefusalCode>> {
     let (lane, _) = asker.open(port, SERVER_NAME).await;
     asker.make_table(&lane, "ports").await;

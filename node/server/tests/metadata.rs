@@ -1,4 +1,4 @@
-//! Where tables and partitions are, as nodes tell it over QUIC.
+//! Table and partition look-ups over QUIC.
 
 use crate::common::{Asker, Cluster, find, free_port, refusal};
 use evenkeel_metadata::{Comparison, Map};
@@ -86,7 +86,7 @@ fn an_answer_that_nobody_waits_for_leaves_with_the_next_one_on_its_lane_or_a_mom
         asker.ask(&lane, &question).await;
         assert!(before.try_recv().is_ok(), "it is there as soon as the next one is");
         let (other, _) = asker.open(port, SERVER_NAME).await;
-        // This machine may have been busy for as long as an answer is kept back.
+        // Retry: a busy machine may stall for as long as a response is delayed.
         for _ in 0..100 {
             let mut later = asker.begin(&lane, &question, LOOK_UPS_UNAWAITED_US);
             asker.ask(&other, &question).await;
@@ -155,7 +155,7 @@ fn a_node_answers_look_ups_if_its_file_says_so_and_not_beside_others() {
     node.stop().unwrap();
 }
 
-/// The configuration of a metadata server of its own on this port.
+/// The configuration of a dedicated metadata server on this port.
 fn server_of(cluster: &Cluster, port: u16) -> MetadataConfig {
     let listen = format!("metadata = {{ listen = \"127.0.0.1:{port}\", pin = false }}");
     let text = format!("{listen}\n{}", cluster.described());

@@ -37,19 +37,19 @@ pub struct Archive {
     pub attachment: Arc<Attachment>,
 }
 
-/// Why a core does nothing for an archive.
+/// Why a core is not archiving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoArchive {
-    /// The configuration names none.
+    /// No archive is configured.
     #[error("archiving is disabled on this node: its configuration has no [archive] section")]
     Never,
-    /// Nobody has wanted one until a moment ago.
+    /// On-demand archiving has not started yet.
     #[error("archiving enabled on this node")]
     NotYet,
 }
 
 impl NoArchive {
-    /// What an order to this core ends with.
+    /// The error for an archive command to this core.
     pub fn at(self, place: Place) -> CallError {
         let message = self.to_string();
         match self {
@@ -59,7 +59,7 @@ impl NoArchive {
     }
 }
 
-/// What a core has of the archive.
+/// A shard's archiving state.
 pub struct ShardArchive<D: Disk, R: Runtime> {
     parts: Option<Parts<D, R>>,
     archiver: RefCell<Option<Rc<Archiver<D, R>>>>,
@@ -67,7 +67,7 @@ pub struct ShardArchive<D: Disk, R: Runtime> {
     running: Rc<()>,
 }
 
-/// What an archiver is made of.
+/// The inputs for creating an archiver.
 struct Parts<D: Disk, R: Runtime> {
     archive: Archive,
     live: Arc<LiveSettings>,
@@ -77,7 +77,7 @@ struct Parts<D: Disk, R: Runtime> {
 }
 
 impl<D: Disk, R: Runtime> ShardArchive<D, R> {
-    /// Of a core whose engine is open, and whose shard is not. `archive` is that of its node, if there is one.
+    /// Called after the engine opens and before the shard does. `archive` is the node's, if any.
     pub fn new(
         archive: Option<Archive>,
         live: Arc<LiveSettings>,
@@ -86,7 +86,7 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
     ) -> ShardArchive<D, R> {
         let parts = archive.map(|archive| {
             if !archive.attachment.is_on() {
-                // Nobody is going to read it.
+                // No archiver will read the WAL.
                 engine.hold_log(engine.next_frame());
             }
             let referee = ArchiveReferee::new(archive.courier.clone());
@@ -95,12 +95,12 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
         Self { parts, archiver: RefCell::default(), running: Rc::default() }
     }
 
-    /// Who knows from the archive what copies must hold.
+    /// The archive-based tie-breaker for replica comparisons.
     pub fn referee(&self) -> Option<Rc<dyn Referee>> {
         self.parts.as_ref().map(|parts| Rc::clone(&parts.referee) as Rc<dyn Referee>)
     }
 
-    /// Has the log sent from now on, if that is wanted by now.
+    /// Starts the archiver if archiving is now enabled.
     pub fn start(&self, shard: &Rc<Shard<D, R>>, place: Place) {
         let is_on = |parts: &&Parts<D, R>| parts.archive.attachment.is_on();
         let Some(parts) = self.parts.as_ref().filter(is_on) else { return };
@@ -133,7 +133,7 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
         self.archiver.replace(Some(archiver));
     }
 
-    /// What sends the log.
+    /// The archiver.
     ///
     /// # Errors
     /// See [`NoArchive`].
@@ -147,7 +147,7 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
         self.archiver.borrow().as_ref().and(self.parts.as_ref()).map(|parts| parts.archive.courier.clone())
     }
 
-    /// What others are told of the log and the archive.
+    /// The archiving state reported to other nodes.
     ///
     /// # Errors
     /// [`NoArchive::Never`].
@@ -155,7 +155,7 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
         self.parts.as_ref().map(|_| self.state()).ok_or(NoArchive::Never)
     }
 
-    /// What of the log is in the archive; as good as nothing while none is kept.
+    /// The archiving progress; empty while archiving is off.
     pub fn state(&self) -> ArchiveState {
         let archiver = self.archiver.borrow();
         let Some((archiver, parts)) = archiver.as_ref().zip(self.parts.as_ref()) else {
@@ -165,12 +165,12 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
         ArchiveState { failure: parts.archive.attachment.failure().or(state.failure), ..state }
     }
 
-    /// Sends nothing more.
+    /// Stops uploading.
     pub fn close(&self) {
         self.archiver.borrow().iter().for_each(|archiver| archiver.close());
     }
 
-    /// Whether nothing is being sent any more.
+    /// Whether the archiver has stopped.
     pub fn is_over(&self) -> bool {
         Rc::strong_count(&self.running) == 1
     }

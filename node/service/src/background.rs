@@ -24,10 +24,10 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// How often others hear of its time, and of what was used.
+/// Interval between headroom and usage reports.
 const SAID_EVERY: Duration = Duration::from_millis(500);
 
-/// How often meters are looked at.
+/// Interval between meter ticks.
 const METERS_EVERY: Duration = Duration::from_secs(1);
 
 /// Interval between rounds of [`Service::run`].
@@ -90,7 +90,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 }
 
-/// Has what follows partitions go on, at the pace that the configuration allows.
+/// Runs the index, TTL and transaction workers at the configured rates.
 async fn run_workers<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
     let [fill, deletes, delay] = [(); 3].map(|()| Arc::clone(&service.node.settings));
     let pace = Pace {
@@ -119,7 +119,7 @@ async fn announce_overload<D: Disk, R: Runtime>(service: &Service<D, R>) {
     }
 }
 
-/// Has the node know which groups this core leads. Metadata servers ask for them.
+/// Publishes the groups that this core leads to its node, where metadata servers query them.
 async fn publish_leaders<D: Disk, R: Runtime>(service: &Service<D, R>) {
     let news = service.shard.led_news();
     loop {
@@ -128,7 +128,7 @@ async fn publish_leaders<D: Disk, R: Runtime>(service: &Service<D, R>) {
     }
 }
 
-/// Asks for shares of the tables that native clients use, like a router. Without an answer the last ones go on.
+/// Requests quotas for the tables that native clients use, like a router. Without a response the last quotas stay.
 async fn refresh_quotas<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
     let (natives, mut leader) = (&service.meters.natives, None);
     loop {

@@ -1,7 +1,7 @@
 //! Split forwarding: the child partitions that serve a range of their parent.
 //!
-//! Clients go on naming the partition that their map of the catalogue has, until they have read a newer one. Meanwhile
-//! its halves answer, on every core that has them.
+//! Clients address the parent until they refresh their routes. Meanwhile the children serve those requests on every
+//! core that has them.
 
 use crate::mistakes::ABSENT_CHILD_SKIPPED;
 use evenkeel_host::{Disk, Runtime};
@@ -9,8 +9,8 @@ use evenkeel_model::{Generation, PartitionId};
 use evenkeel_partition::{Partition, Shard};
 use std::rc::Rc;
 
-/// The members here that answer for a range of a partition, in the order of their keys: one of that partition or, if it
-/// was split, of the halves that the range touches. Nothing if a part of the range may be elsewhere.
+/// The local replicas that serve a range of a partition, in key order: its own or, after a split, those of the
+/// overlapping children. `None` if part of the range may be elsewhere.
 pub fn owners<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     runtime: &R,
@@ -31,7 +31,7 @@ pub fn owners<D: Disk, R: Runtime>(
         let end = heir.row().upper.as_deref();
         end.is_none_or(|end| lower < end) && upper.is_none_or(|upper| heir.row().lower.as_slice() < upper)
     };
-    // With one half alone, nobody here knows where the other one begins or ends.
+    // With only one child here, the other's bounds are unknown.
     let is_all_here = heirs.len() == 2 || heirs.iter().any(is_inside) || runtime.errs(ABSENT_CHILD_SKIPPED);
     heirs.retain(touches);
     (is_all_here && !heirs.is_empty()).then_some(heirs)

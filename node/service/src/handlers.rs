@@ -99,7 +99,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::Update) => self.update(session, frame).await,
             Some(Kind::LookUps) => self.look_ups(session, frame).await,
             Some(Kind::Watch) => self.watch(frame).await,
-            // In memory of their own: the task of every get and put has room for whatever else is waited for here.
+            // Boxed, or these futures would enlarge the task of every get and put.
             Some(Kind::Range) => Box::pin(self.range(session, frame)).await,
             Some(Kind::TakeChanges) => Box::pin(self.take_changes(session, frame)).await,
             _ => Box::pin(self.dispatch_rare(session, kind, frame)).await,

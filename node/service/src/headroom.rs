@@ -1,25 +1,25 @@
-//! How much time the cores of a node have to spare, as each of them says.
+//! The CPU headroom that a node's cores report.
 
 use evenkeel_admission::Room;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// The cores of a node.
+/// The headroom of each core of a node.
 #[derive(Debug)]
 pub struct NodeHeadroom(Box<[AtomicU8]>);
 
 impl NodeHeadroom {
-    /// All of them have plenty.
+    /// All cores start with full headroom.
     pub fn new(cores: u16) -> NodeHeadroom {
         NodeHeadroom((0..cores).map(|_| AtomicU8::new(Room::Plenty as u8)).collect())
     }
 
-    /// Takes note of what a core has.
+    /// Records a core's headroom.
     pub fn set(&self, core: usize, room: Room) {
         self.0[core].store(room as u8, Ordering::Relaxed);
     }
 
-    /// What the node has: no more than half of its cores have. They share processors, memory and disks, so what one of
-    /// them cannot do soon keeps the others waiting too.
+    /// The node's headroom: the median of its cores. They share CPUs, memory and disks, so one core's overload soon
+    /// delays the others.
     pub fn of_node(&self) -> Room {
         let at_most = |room: Room| {
             let short = self.0.iter().filter(|core| core.load(Ordering::Relaxed) >= room as u8);

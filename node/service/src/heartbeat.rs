@@ -1,5 +1,4 @@
-//! Reports of this shard to the leader of the catalogue, once a second. The node learns the map of the cluster from the
-//! answers.
+//! This shard's heartbeats to the catalogue's leader, once per second. The responses carry the cluster map.
 
 use crate::rpc::leader;
 use crate::service::Service;
@@ -30,7 +29,7 @@ pub async fn report<D: Disk, R: Runtime>(
             }
             let Ok(frame) = answer else { return Told::Silent };
             if refusal_code(&frame) == Some(RefusalCode::WrongPartition) {
-                // Its greeting says where the catalogue is, which it may have learned since the last one.
+                // Its handshake returns the catalogue's location, which may be newer now.
                 let _ = service.transport.handshake(place).await;
             }
             return read(&frame, hear);

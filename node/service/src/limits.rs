@@ -5,29 +5,29 @@ use evenkeel_storage::limits::PAGE_MEMORY_BYTES_MAX;
 use evenkeel_wire::BODY_BYTES_MAX;
 use std::time::Duration;
 
-/// Most requests of one connection that may be under way; further ones are refused as overloaded.
+/// Maximum requests in flight per connection; more are rejected as overloaded.
 pub const REQUESTS_IN_FLIGHT_MAX: u32 = 4096;
-/// Most items of one page of a range.
+/// Maximum items per range page.
 pub const PAGE_ITEMS_MAX: usize = 64 * 1024;
-/// Longest time that a watcher waits for one answer; then it asks again.
+/// Long-poll timeout of a watch request.
 pub const WATCH_PATIENCE_MAX: Duration = Duration::from_secs(30);
 /// How long a request waits for a partition's group to have a leader; longer than an election takes.
 pub const LEADER_PATIENCE_MAX: Duration = Duration::from_secs(3);
-/// How long a call to another shard may take before it is tried again.
+/// Timeout of an RPC to another shard.
 pub const PEER_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a request to create or delete a table waits until that is done.
 pub const TABLE_PATIENCE_MAX: Duration = Duration::from_secs(3);
-/// Most look-ups in one message.
+/// Maximum look-ups per message.
 pub const LOOK_UPS_MAX: usize = 256;
-/// How long a look-up may wait until the map has every table that there is now. Then another server is asked.
+/// How long a consistent look-up waits for the map to catch up. The client then tries another server.
 pub const SURE_PATIENCE_MAX: Duration = Duration::from_secs(2);
 /// How long a stopping shard waits for others to take over its leaderships.
 pub const HAND_OVER_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Most bytes of a page of one partition.
+/// Maximum size of a page from one partition.
 const PAGE_OF_ONE_BYTES_MAX: usize =
     PAGE_MEMORY_BYTES_MAX + STORED_ITEM_BYTES_MAX + ENCODED_KEY_BYTES_MAX + 16 * PAGE_ITEMS_MAX;
-/// Most keys and items of a page that goes on in another partition: what comes from there must fit too.
+/// Maximum key and item bytes of a page that continues into another partition, whose items must fit too.
 pub const PAGE_GOES_ON_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 const _: () =

@@ -1,5 +1,5 @@
-//! Answers from a map of all partitions: where requests have to go, and what the map of another core lacks. Cores of nodes
-//! give them, and metadata servers of their own.
+//! Requests served from a partition map: route look-ups and map comparisons. Used by nodes and dedicated metadata
+//! servers.
 
 use crate::limits::{LOOK_UPS_MAX, SURE_PATIENCE_MAX, WATCH_PATIENCE_MAX};
 use crate::response::{Rejection, malformed, reply};
@@ -11,11 +11,10 @@ use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::cell::Cell;
 use std::time::Duration;
 
-/// Says where the tables and partitions of some requests are; adds the number of questions to `answered`. It waits only if
-/// the sender wants to be sure.
+/// Looks up tables and partitions, and adds the number of queries to `answered`. Waits only for a consistent look-up.
 ///
 /// # Errors
-/// What the sender is told instead.
+/// The rejection to send.
 pub async fn look_up<R: Runtime>(
     runtime: &R,
     keeper: &Keeper<R>,
@@ -30,7 +29,7 @@ pub async fn look_up<R: Runtime>(
     }
     check_whole(keeper)?;
     if questions.is_sure {
-        // In memory of its own, because few look-ups need it.
+        // Boxed, because few look-ups need it.
         let sure = Box::pin(runtime.within(SURE_PATIENCE_MAX, keeper.until_sure())).await;
         let fault = match sure {
             Some(sure) => sure.err().map(|error| error.to_string()),
@@ -45,10 +44,10 @@ pub async fn look_up<R: Runtime>(
     Ok(keeper.read(|map| reply(&frame.header, &map.look_up(questions))))
 }
 
-/// Says what the map of another core lacks.
+/// Returns what another core's map lacks.
 ///
 /// # Errors
-/// What the sender is told instead.
+/// The rejection to send.
 pub async fn compare<R: Runtime>(keeper: &Keeper<R>, frame: &Frame) -> Result<Bytes, Rejection> {
     let question = CompareMaps::from(decode::<CompareMaps>(frame).map_err(malformed)?);
     check_whole(keeper)?;
@@ -61,7 +60,7 @@ fn check_whole<R: Runtime>(keeper: &Keeper<R>) -> Result<(), Rejection> {
     if keeper.is_whole() { Ok(()) } else { Err(Rejection::new(RefusalCode::Overloaded, message)) }
 }
 
-/// How a map is.
+/// A map's status.
 pub fn describe<R: Runtime>(keeper: &Keeper<R>) -> MetadataState {
     let (is_whole, slot) = (keeper.is_whole(), keeper.slot());
     keeper.read(|map| MetadataState {

@@ -5,7 +5,7 @@ use evenkeel_partition::Membership;
 use evenkeel_paxos::{Configuration, MEMBERS_MAX, Member, MemberId};
 use evenkeel_wire::message::{ArchivedMembers, Members};
 
-/// Members and places as they stand on the wire.
+/// Converts members and their shard addresses to wire form.
 pub fn encode_members(membership: &Membership) -> Members {
     Members {
         version: membership.configuration.version,

@@ -17,9 +17,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often a node is asked what it knows of the cluster, each in its turn.
+/// Interval at which nodes are polled, round-robin, for cluster information.
 const ASKED_EVERY: Duration = Duration::from_secs(2);
-/// Pause before the next one is asked as long as none has answered.
+/// The interval until the first node responds.
 const ASKED_SOON: Duration = Duration::from_millis(50);
 /// Polling interval during shutdown.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
@@ -103,7 +103,7 @@ impl<R: Runtime> MetadataService<R> {
         self.runtime.within(DRAIN_TIMEOUT, idle).await;
     }
 
-    /// What is missing, in words for a person.
+    /// Describes what the server is waiting for.
     pub fn awaited(&self) -> String {
         let first = |node: &NodeAddress| Place { node: node.id, shard: ShardId(0) };
         let nodes = self.nodes.all();
@@ -114,8 +114,7 @@ impl<R: Runtime> MetadataService<R> {
         }
     }
 
-    /// Asks the nodes, each in its turn, who holds the catalogue and where requests may look up, so that this server can
-    /// tell others.
+    /// Polls the nodes round-robin for the catalogue's location and the metadata servers, which this server passes on.
     pub async fn poll_nodes(&self) {
         let mut turn = 0;
         loop {

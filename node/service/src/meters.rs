@@ -1,8 +1,8 @@
-//! What partitions take of this core, and what they may.
+//! Per-partition metering and admission control on one core.
 //!
-//! Each request for items is let in by the meter of its partition, and pays when its cost is known. On the way nothing is
-//! allocated, and nobody is asked for the time. What is due now and then is done once a second, for partitions that take
-//! something. The meter of one that has taken nothing for a minute or two sleeps until the next request.
+//! A partition's meter admits each item request and charges it once its cost is known, without allocating or reading
+//! the clock. Periodic work runs once per second, for active partitions only. A meter that has been idle for a minute
+//! or two sleeps until the next request.
 
 mod load_monitor;
 mod meter;
@@ -28,25 +28,25 @@ use std::sync::Arc;
 use std::time::Duration;
 use table_quotas::TableQuotas;
 
-/// Most splits that are wished for at once.
+/// Maximum split requests at a time.
 const WISHES_MAX: usize = 16;
-/// Most partitions of which keys are noted at once.
+/// Maximum partitions with hot key tracking.
 const NOTED_PARTITIONS_MAX: usize = 32;
-/// So many meters are looked at before others have the core again.
+/// Meters processed before yielding the core.
 const LOOKED_AT_ONCE: usize = 64;
-/// Pause between two such pieces.
+/// Pause between such batches.
 const TURN_PAUSE: Duration = Duration::from_micros(20);
 
-/// Why a request was refused although nothing was wrong with it.
+/// Why a request was throttled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Throttled {
-    /// Its partition takes as much as any may.
+    /// Its partition is at the per-partition limit.
     KeyRange,
     /// The provisioned throughput of its table is used up.
     Table,
-    /// The most throughput that its table may take on demand is used up.
+    /// Its table is at its on-demand limit.
     OnDemand,
-    /// The core has no time to spare, and the partition has used up its part of it.
+    /// The core has no headroom, and the partition has used its allocated capacity.
     NoRoom,
 }
 
@@ -73,22 +73,22 @@ type Metered = (PartitionId, Rc<Meter>);
 pub struct Meters<R> {
     runtime: R,
     live: Arc<LiveSettings>,
-    /// The time, and how much of it there is to spare.
+    /// The cached clock and CPU headroom.
     pub watch: Rc<LoadMonitor<R>>,
-    /// What native clients use of tables.
+    /// Table quotas for native clients.
     pub natives: TableQuotas,
     partitions: RefCell<HashMap<PartitionId, Rc<Meter>>>,
-    /// Those that take something.
+    /// The active partitions.
     awake: RefCell<Vec<PartitionId>>,
-    /// The others. They may be gone, so each is looked for in its turn.
+    /// The idle partitions, checked round-robin for removal.
     asleep: RefCell<BTreeSet<PartitionId>>,
-    /// The last one that had its turn.
+    /// The idle partition checked last.
     turn: Cell<PartitionId>,
-    /// Those of which keys are noted.
+    /// The partitions with hot key tracking.
     noted: RefCell<Vec<Metered>>,
-    /// The other cores that have no time to spare.
+    /// The other cores without headroom.
     busy: RefCell<Vec<Place>>,
-    /// What any partition may take in a second.
+    /// The per-partition limit, in units per second.
     cap: Cell<Units>,
     throttles: Cell<bool>,
     refused: [Cell<u64>; Throttled::ALL.len()],
@@ -96,7 +96,7 @@ pub struct Meters<R> {
     pub large: RefCell<Vec<SplitWish>>,
 }
 
-/// What was taken for a request. If its cost is never told, because it was not carried out, that is given back.
+/// Capacity reserved for a request. Refunded if the request does not run and is never settled.
 pub struct Charge {
     meter: Rc<Meter>,
     way: Way,
@@ -104,7 +104,7 @@ pub struct Charge {
 }
 
 impl Charge {
-    /// The request has cost so many units, for this key.
+    /// Settles the request's actual cost for this key.
     #[inline]
     pub fn pay(mut self, key: &[u8], units: Units) {
         self.meter.pay(self.way, std::mem::take(&mut self.taken), units, key);
@@ -119,7 +119,7 @@ impl Drop for Charge {
 }
 
 impl<R: Runtime> Meters<R> {
-    /// No partition has taken anything yet.
+    /// Starts with no meters.
     pub fn new(runtime: R, live: Arc<LiveSettings>, rooms: Arc<NodeHeadroom>, core: usize) -> Meters<R> {
         let (partitions, awake, asleep, turn, noted, busy, refused, large) = Default::default();
         let cap = Cell::new(Units::whole(live.partition_units().into()));
@@ -144,10 +144,10 @@ impl<R: Runtime> Meters<R> {
         }
     }
 
-    /// Lets a request in that costs about so many units.
+    /// Admits a request with this estimated cost.
     ///
     /// # Errors
-    /// Why it has to be refused.
+    /// Why it is throttled.
     pub fn begin<D: Disk>(
         &self,
         partition: &Partition<D, R>,
@@ -169,14 +169,14 @@ impl<R: Runtime> Meters<R> {
         Err(refusal)
     }
 
-    /// Takes note of a write that nobody may refuse, and that has cost so many units for this key.
+    /// Charges a write to this key that cannot be throttled.
     pub fn note_write<D: Disk>(&self, partition: &Partition<D, R>, key: &[u8], units: Units) {
         let (meter, now_us) = self.woken(partition);
         meter.take(Way::Write, Units::ZERO, None, now_us);
         meter.pay(Way::Write, Units::ZERO, units, key);
     }
 
-    /// The meter of a partition that takes something, and the time.
+    /// Wakes a partition's meter and returns it with the current time.
     fn woken<D: Disk>(&self, partition: &Partition<D, R>) -> (Rc<Meter>, u64) {
         let now_us = self.watch.now_us();
         let meter = self.meter(partition, now_us);
@@ -186,10 +186,10 @@ impl<R: Runtime> Meters<R> {
         (meter, now_us)
     }
 
-    /// Takes units of a partition's table for a native client.
+    /// Reserves table quota for a native client.
     ///
     /// # Errors
-    /// Why the request has to be refused.
+    /// Why the request is throttled.
     pub fn take_share<D: Disk>(
         &self,
         partition: &Partition<D, R>,
@@ -204,7 +204,7 @@ impl<R: Runtime> Meters<R> {
         share.inspect_err(|refusal| self.count(*refusal))
     }
 
-    /// Takes note that a request was refused.
+    /// Counts a throttled request.
     fn count(&self, refusal: Throttled) {
         let count = &self.refused[refusal as usize];
         count.set(count.get() + 1);
@@ -215,7 +215,7 @@ impl<R: Runtime> Meters<R> {
         self.refused[refusal as usize].get()
     }
 
-    /// What is due once a second. `busy` are the other cores that have no time to spare.
+    /// Runs once per second. `busy` lists the other cores without headroom.
     pub async fn tick<D: Disk>(&self, shard: &Shard<D, R>, busy: Vec<Place>) {
         self.busy.replace(busy);
         self.cap.set(Units::whole(self.live.partition_units().into()));
@@ -232,7 +232,7 @@ impl<R: Runtime> Meters<R> {
         self.look_for_gone(shard, now_us);
     }
 
-    /// Looks at a meter that is awake. If its partition is led here and takes enough, yields how much its keys matter.
+    /// Ticks an active meter. Returns its hot key tracking weight if the partition is led here and busy enough.
     fn look_at<D: Disk>(
         &self,
         shard: &Shard<D, R>,
@@ -256,7 +256,7 @@ impl<R: Runtime> Meters<R> {
         Some((weight, (id, meter)))
     }
 
-    /// A partition takes something, for the first time or after a rest.
+    /// Activates the meter of a new or idle partition.
     fn wake<D: Disk>(&self, partition: &Partition<D, R>, meter: &Meter, now_us: u64) {
         let id = partition.row().id;
         meter.wake(&partition.settings(), self.cap.get(), now_us);
@@ -265,7 +265,7 @@ impl<R: Runtime> Meters<R> {
         self.awake.borrow_mut().push(id);
     }
 
-    /// How much time the cores of a partition's other members have to spare.
+    /// The headroom of the cores with a partition's other members.
     fn room_of_others<D: Disk>(&self, partition: &Partition<D, R>) -> Room {
         let busy = self.busy.borrow();
         let is_busy = |member: &Place| busy.contains(member);
@@ -273,7 +273,7 @@ impl<R: Runtime> Meters<R> {
         if is_any_busy { Room::None } else { Room::Plenty }
     }
 
-    /// Looks at a few of the partitions that take nothing, because they may be gone.
+    /// Checks whether a few of the idle partitions still exist.
     fn look_for_gone<D: Disk>(&self, shard: &Shard<D, R>, now_us: u64) {
         let asleep = self.asleep.borrow();
         let behind = asleep.range((Excluded(self.turn.get()), Unbounded));
@@ -289,14 +289,14 @@ impl<R: Runtime> Meters<R> {
         }
     }
 
-    /// Forgets a partition that is gone. If it was split, its halves go on from what it has taken.
+    /// Drops a removed partition's meter. After a split, the children inherit its load history.
     fn forget<D: Disk>(&self, shard: &Shard<D, R>, id: PartitionId, now_us: u64) {
         shard.heirs(id).iter().for_each(|heir| drop(self.meter(heir, now_us)));
         self.partitions.borrow_mut().remove(&id);
         self.asleep.borrow_mut().remove(&id);
     }
 
-    /// The splits that would help, the most urgent first.
+    /// The split requests, most urgent first.
     pub fn wishes(&self) -> Vec<SplitWish> {
         let noted = self.noted.borrow();
         let hot = noted.iter().filter_map(|(partition, meter)| {
@@ -310,7 +310,7 @@ impl<R: Runtime> Meters<R> {
         hot.into_iter().map(|(_, wish)| wish).chain(large.iter().cloned()).take(WISHES_MAX).collect()
     }
 
-    /// What a partition takes, and what is done about it.
+    /// A partition's load, and how it is being handled.
     pub fn heat<D: Disk>(&self, partition: &Partition<D, R>) -> Heat {
         self.meter(partition, self.watch.look()).heat()
     }
@@ -336,8 +336,7 @@ impl<R: Runtime> Meters<R> {
     }
 }
 
-/// Looks at the keys of the partitions that matter most, each with its weight, and forgets those of all others. The notes
-/// take memory.
+/// Tracks hot keys for the partitions with the highest weights only, since tracking costs memory.
 fn look_at_keys(noted: &mut Vec<Metered>, mut led: Vec<(Units, Metered)>, cap: Units, now_us: u64) {
     if led.len() > NOTED_PARTITIONS_MAX {
         led.select_nth_unstable_by_key(NOTED_PARTITIONS_MAX, |(weight, _)| Reverse(*weight));
@@ -363,7 +362,7 @@ mod tests {
         Meters::new(runtime.clone(), live(throttle, 100), Arc::new(NodeHeadroom::new(1)), 0)
     }
 
-    /// Asks for single writes until one is refused; yields how many there were, and why it was refused.
+    /// Sends single writes until one is throttled. Returns their count and the reason.
     fn flood(meters: &Meters<TestRuntime>, shard: &TestShard, id: PartitionId) -> (u64, Option<Throttled>) {
         let partitions = shard.partitions();
         let partition = partitions.iter().find(|partition| partition.row().id == id).unwrap();
@@ -445,7 +444,7 @@ mod tests {
             }
             let led = meters.iter().filter_map(|one| Some((one.1.weight()?, one.clone()))).collect();
             look_at_keys(&mut kept, led, UNIT, second * 5_000_000);
-            // Whatever is asked for now is noted, or not.
+            // Only tracked partitions record this key.
             meters.iter().for_each(|(_, meter)| meter.pay(Way::Write, Units::ZERO, UNIT, b"key"));
             let is_noted = |(_, meter): &&Metered| !meter.heat().keys.is_empty();
             meters.iter().filter(is_noted).map(|(id, _)| id.0).collect()

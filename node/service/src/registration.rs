@@ -1,7 +1,7 @@
 //! Registers this node with the cluster.
 //!
-//! Shard 0 of a node asks the holders of partition 0, until one of them leads and has taken note. A node whose disk is
-//! not the one on record is told so, and must not run.
+//! Shard 0 retries against the replicas of partition 0 until their leader records the node. A node whose disk id does
+//! not match the record is rejected and must not run.
 
 use crate::rpc::leader;
 use crate::service::Service;
@@ -39,7 +39,7 @@ pub async fn register<D: Disk, R: Runtime>(service: &Service<D, R>) -> Result<()
     joining::register(&service.runtime, own, || service.catalogue(), ask, waits).await
 }
 
-/// Whom the node is waiting for, in words for a person.
+/// Describes what the node is waiting for.
 fn awaited<D: Disk, R: Runtime>(service: &Service<D, R>, silent: &[Place]) -> String {
     let name = |place: &Place| match service.identity.nodes.address(*place) {
         Some((host, port)) => format!("node {} ({})", place.node, host_port(&host, port)),
@@ -62,7 +62,7 @@ fn awaited<D: Disk, R: Runtime>(service: &Service<D, R>, silent: &[Place]) -> St
     }
 }
 
-/// Asks the control plane beside this shard.
+/// Registers with this shard's own control plane.
 async fn register_here<D: Disk, R: Runtime>(service: &Service<D, R>, message: &RegisterNode) -> Registration {
     let control = service.control.borrow().clone();
     let Some(control) = control else { return Registration::Elsewhere(None) };
@@ -84,7 +84,7 @@ fn read(frame: Frame) -> Registration {
     }
 }
 
-/// What a refusal means: only some are the last word on the node.
+/// Classifies a rejection: only some are permanent.
 fn refused(code: u16, reason: String) -> Registration {
     match RefusalCode::from_number(code) {
         Some(RefusalCode::NodeRemoved) => Registration::Refused(Rejected { reason, is_removed: true }),

@@ -1,4 +1,4 @@
-//! Asks the control plane to replace the members that the damaged log of a shard may have forgotten.
+//! Requests replacement of the replicas that a shard's corrupt WAL may have lost.
 
 use crate::service::Service;
 use evenkeel_control::joining::replace_lost;
@@ -6,12 +6,12 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::Rejoin;
 
-/// Resolves when every member that belongs on this shard is whole, except for partitions with no other copy.
+/// Resolves when all of this shard's replicas are intact, except in partitions with no other replica.
 pub async fn rejoin<D: Disk, R: Runtime>(service: &Service<D, R>) {
     replace_lost(&service.runtime, &service.shard, || is_seen_to(service)).await;
 }
 
-/// Whether the leader of the catalogue says that all members here are whole.
+/// Whether the catalogue's leader reports all local replicas as intact.
 async fn is_seen_to<D: Disk, R: Runtime>(service: &Service<D, R>) -> bool {
     let (own, incarnation) = (service.identity.place, service.node.incarnation);
     let message = Rejoin { place: own, incarnation };

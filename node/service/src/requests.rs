@@ -4,7 +4,7 @@ use evenkeel_model::PartitionId;
 use evenkeel_wire::Kind;
 use std::cell::Cell;
 
-/// The kinds of request that are counted apart. They are sought from the front, so the most frequent ones stand there.
+/// The request kinds counted individually. Searched linearly, so the most frequent come first.
 pub const COUNTED: [Kind; 69] = [
     Kind::Get,
     Kind::LookUps,
@@ -77,7 +77,7 @@ pub const COUNTED: [Kind; 69] = [
     Kind::AskMetadata,
 ];
 
-/// Requests seen and refused, by kind, and those under way.
+/// Requests received and rejected, by kind, and requests in flight.
 pub struct RequestCounts {
     seen: [Cell<u64>; COUNTED.len()],
     refused: [Cell<u64>; COUNTED.len()],
@@ -85,7 +85,7 @@ pub struct RequestCounts {
     under_way: Cell<u64>,
     connections: Cell<u64>,
     items: Cell<u64>,
-    /// Questions that were answered where tables and partitions are.
+    /// Look-ups served.
     pub look_ups: Cell<u64>,
 }
 
@@ -160,7 +160,7 @@ impl RequestCounts {
         self.items.get()
     }
 
-    /// Kind, seen and refused of every counted kind.
+    /// Kind, received count and rejected count of every counted kind.
     pub fn by_kind(&self) -> impl Iterator<Item = (Kind, u64, u64)> + '_ {
         COUNTED
             .iter()
@@ -173,7 +173,7 @@ impl RequestCounts {
         self.unknown.get()
     }
 
-    /// Requests under way now.
+    /// Requests in flight.
     pub fn under_way(&self) -> u64 {
         self.under_way.get()
     }

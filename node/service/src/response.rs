@@ -1,4 +1,4 @@
-//! Answers to requests that were not carried out: a refusal, or the way to another member.
+//! Responses to requests that were not executed: errors and redirects.
 
 use crate::membership::encode_members;
 use bytes::Bytes;
@@ -10,13 +10,13 @@ use evenkeel_storage::{PartitionError, Refused, Shared};
 use evenkeel_wire::message::{ConditionFailed, LookedUp, Redirect, Written};
 use evenkeel_wire::{DecodeError, FrameHeader, Message, Refusal, RefusalCode, encode};
 
-/// Why a request was not carried out.
+/// Why a request was not executed.
 pub enum Rejection {
-    /// It is refused.
+    /// An error.
     Refusal(Refusal),
-    /// Another member can do it.
+    /// A redirect to another member.
     Elsewhere(Box<evenkeel_partition::Redirect>),
-    /// The same, for a client that understands where that one is.
+    /// A redirect with the full route, for clients that support it.
     Owner(Box<LookedUp<'static>>),
 }
 
@@ -32,7 +32,7 @@ impl Rejection {
         Rejection::Refusal(Refusal::new(code, message))
     }
 
-    /// Whether nothing was done because the answer is to be had elsewhere.
+    /// Whether the request had no effect and belongs elsewhere.
     pub fn is_elsewhere(&self) -> bool {
         match self {
             Rejection::Refusal(refusal) => refusal.code == RefusalCode::WrongPartition as u16,
@@ -40,7 +40,7 @@ impl Rejection {
         }
     }
 
-    /// The frame that says so.
+    /// Encodes the response frame.
     pub fn reply(&self, header: &FrameHeader) -> Bytes {
         match self {
             Rejection::Refusal(refusal) => reply(header, refusal),
@@ -50,18 +50,18 @@ impl Rejection {
     }
 }
 
-/// The frame of an answer.
+/// Encodes a response frame.
 pub fn reply<M: Message>(header: &FrameHeader, message: &M) -> Bytes {
     encode(message, header.request_id, 0)
 }
 
-/// A redirect as it stands on the wire.
+/// Converts a redirect to wire form.
 pub fn redirect_of(redirect: &evenkeel_partition::Redirect) -> Redirect {
     Redirect { leader: redirect.leader.map(|leader| leader.0), members: encode_members(&redirect.members) }
 }
 
-/// The answer to a write. If it `tells_sizes`, those that are at hand stand where items would if they had been asked for.
-/// An item that is not there has 0 bytes.
+/// Encodes a write's response. With `tells_sizes`, known sizes replace images that were not requested. A missing item
+/// has size 0.
 pub fn write_reply(header: &FrameHeader, outcome: &Outcome, terms: &Terms<'_>, tells_sizes: bool) -> Bytes {
     let size = |is_asked_for: bool, bytes: Option<u64>| {
         let bytes = bytes.filter(|_| tells_sizes && !is_asked_for)?;
@@ -96,7 +96,7 @@ pub fn malformed(error: DecodeError) -> Rejection {
     Rejection::new(RefusalCode::Invalid, error.to_string())
 }
 
-/// A refusal of the engine, which says when to try again.
+/// Converts an engine rejection, with its retry delay.
 fn refusal_of(refused: &Refused) -> Refusal {
     let message = match refused.retry_after() {
         Some(after) => format!("{refused}; try again after {} ms", after.as_millis()),
@@ -229,7 +229,7 @@ mod tests {
     const HEADER: FrameHeader =
         FrameHeader { kind: 0, request_id: 5, timeout_us: 0, body_bytes: 0, checksum: 0 };
 
-    /// What an answer says of the item before and after; whole items in this test have one byte.
+    /// The old and new item sizes in a response. Full items in this test have one byte.
     fn told(outcome: &Outcome, terms: &Terms<'_>, tells_sizes: bool) -> [Option<u64>; 2] {
         let frame = frame::open(write_reply(&HEADER, outcome, terms, tells_sizes)).unwrap();
         match decode::<Written>(&frame) {

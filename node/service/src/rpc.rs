@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 impl<D: Disk, R: Runtime> Service<D, R> {
-    /// Asks a shard, and yields its answer, if there is one.
+    /// Sends a request to a shard and returns its response, if any.
     pub async fn ask_shard<M: Message>(self: &Rc<Self>, place: Place, message: &M) -> Option<Frame> {
         let own = self.identity.place;
         if place != own {
@@ -31,7 +31,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Some(frame::open(answer).expect("sealed here a moment ago"))
     }
 
-    /// Asks the leader of the catalogue, and yields an answer of the `wanted` kind. `known` is who has led it last.
+    /// Sends a request to the catalogue's leader and returns a response of the `wanted` kind. `known` is the last known
+    /// leader.
     pub async fn ask_leader<M: Message>(
         self: &Rc<Self>,
         known: &mut Option<Place>,
@@ -53,15 +54,15 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 }
 
-/// Where the member lives that is said to lead.
+/// The shard of the leader that a redirect names.
 pub fn leader(redirect: &ArchivedRedirect) -> Option<Place> {
     let leader = redirect.leader.as_ref().map(|&leader| u32::from(leader))?;
     let seat = redirect.members.seats.iter().find(|seat| u32::from(seat.member.0) == leader)?;
     Some((&seat.place).into())
 }
 
-/// Asks one place after the other until one answers; yields which one, and its answer. Whoever is said to lead is asked
-/// next: that is what an error may name.
+/// Tries shards in turn and returns the first that succeeds, with its response. A leader hint in an error is tried
+/// next.
 pub async fn ask_in_turn<T, Asking: Future<Output = Result<T, Option<Place>>>>(
     places: impl IntoIterator<Item = Place>,
     ask: impl Fn(Place) -> Asking,

@@ -48,7 +48,7 @@ pub struct Identity {
 /// What all shards of a node share. A clone refers to the same state.
 #[derive(Clone)]
 pub struct NodeState {
-    /// Drawn at random when the node starts.
+    /// Chosen at random when the node starts.
     pub incarnation: u64,
     /// The reloadable settings.
     pub settings: Arc<LiveSettings>,
@@ -224,8 +224,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         self.monitor.borrow_mut().sample(&self.shard, self.runtime.now_ns())
     }
 
-    /// Sets the control plane to work if this shard holds partition 0. If a new member has taken the place of one that
-    /// was replaced, the control plane beside that one ends.
+    /// Starts the control plane if this shard holds partition 0. If that replica was replaced by a new one, stops the
+    /// old control plane.
     pub(crate) fn start_control(&self) {
         let partition = self.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
         let Some(partition) = partition else { return };
@@ -253,7 +253,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     /// The shards that hold partition 0, as far as this one knows.
     pub fn catalogue(&self) -> Vec<Place> {
         let here = self.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
-        // One that was replaced knows less than the map of the nodes.
+        // A replaced member's view is older than the node map.
         let members = here.map(|here| (here.member(), here.redirect().members));
         match members.filter(|(own, members)| members.configuration.contains(*own)) {
             Some((_, members)) => members.places,

@@ -109,7 +109,7 @@ impl Session {
     }
 }
 
-/// Says that a program which speaks these versions is too old for this one, or too new.
+/// The error message for a peer whose versions are too old or too new.
 fn no_common_version(lowest: u16, highest: u16) -> String {
     let older = if highest < PROTOCOL_VERSION_MIN { "the client" } else { "the server" };
     format!(
@@ -118,7 +118,7 @@ fn no_common_version(lowest: u16, highest: u16) -> String {
     )
 }
 
-/// Answers a request in this turn. If it has to wait, it goes on in a task of its own.
+/// Runs a request inline, and moves it to a task if it has to wait.
 pub fn run_inline(runtime: &impl Runtime, answering: impl Future<Output = ()> + 'static) {
     let mut answering = Box::pin(answering);
     if answering.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {

@@ -1,4 +1,4 @@
-//! Settings that a running node takes from its configuration again, as its shards read them.
+//! A node's reloadable settings, as its shards read them.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -65,27 +65,27 @@ impl LiveSettings {
         *self.metadata.lock().unwrap_or_else(PoisonError::into_inner) = settings.metadata.as_slice().into();
     }
 
-    /// How long a node may be down before its copies are made on others.
+    /// How long a node may be down before its replicas are recreated elsewhere.
     pub fn replace_after(&self) -> Duration {
         Duration::from_secs(self.replace_after_seconds.load(Ordering::Relaxed).into())
     }
 
-    /// How fast stored data are read to find damage; 0 if they are not.
+    /// The scrub's read rate; 0 if disabled.
     pub fn scrub_bytes_per_second(&self) -> u64 {
         self.scrub_bytes_per_second.load(Ordering::Relaxed)
     }
 
-    /// How long after its time an item is deleted that expires.
+    /// Delay between an item's expiry and its deletion.
     pub fn ttl_delay(&self) -> Duration {
         Duration::from_secs(self.ttl_delay_seconds.load(Ordering::Relaxed).into())
     }
 
-    /// How many items expire in a second on each shard.
+    /// Maximum TTL deletions per second and shard.
     pub fn ttl_deletes_per_second(&self) -> u32 {
         self.ttl_deletes_per_second.load(Ordering::Relaxed)
     }
 
-    /// How fast each shard reads items for new indexes.
+    /// Index backfill read rate per shard.
     pub fn index_fill_bytes_per_second(&self) -> u64 {
         self.index_fill_bytes_per_second.load(Ordering::Relaxed)
     }
@@ -100,17 +100,17 @@ impl LiveSettings {
         self.reference_bytes_per_second.load(Ordering::Relaxed)
     }
 
-    /// Whether requests are refused that exceed a limit.
+    /// Whether requests over a limit are throttled.
     pub fn throttles(&self) -> bool {
         self.throttles.load(Ordering::Relaxed)
     }
 
-    /// What one partition may take in a second, in write units.
+    /// Throughput limit per partition, in write units per second.
     pub fn partition_units(&self) -> u32 {
         self.partition_units.load(Ordering::Relaxed)
     }
 
-    /// Where metadata servers are; none if the shards that hold the catalogue are.
+    /// The metadata servers' addresses; empty if the catalogue's shards serve look-ups.
     pub fn metadata(&self) -> Arc<[String]> {
         self.metadata.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -1,5 +1,5 @@
-//! Splits that the leaders on this shard wish for: because a partition takes much, which its meter knows, or because it has
-//! become large. The leader of the catalogue decides.
+//! Split requests from this shard's leaders, triggered by a partition's metered load or its size. The catalogue's
+//! leader decides.
 
 use crate::service::Service;
 use evenkeel_host::{Disk, Runtime};
@@ -15,28 +15,28 @@ use std::time::Duration;
 const GROWTH_BYTES_PER_SECOND: u64 = 128 << 20;
 /// Longest interval between checks of sizes. The key that halves a large partition costs some reads of its tree.
 const SIZES_EVERY: Duration = Duration::from_secs(60);
-/// So many sizes are looked at before others have the core again: a few microseconds of work.
+/// Sizes checked before yielding the core: a few microseconds of work.
 const SIZES_AT_ONCE: usize = 64;
-/// Pause between two such pieces. Ten thousand partitions take less than a second.
+/// Pause between such batches. Ten thousand partitions take less than a second.
 const SIZES_PAUSE: Duration = Duration::from_millis(2);
-/// How often wishes are said. Nobody keeps them.
+/// Interval at which split requests are resent. The receiver does not store them.
 const SAID_EVERY: Duration = Duration::from_secs(1);
-/// So many times the same wishes are said every time. What stands in their way is mostly over by then. As long as some of
-/// them come true, the others only wait for their turn.
+/// An unchanged set of requests is sent in each of this many rounds; most obstacles have cleared by then. While some
+/// are being granted, the others are merely queued.
 const OFTEN_TURNS: u32 = 60;
-/// From then on they are said every so many times. To decide on them, the leader of the catalogue reads all tables.
+/// After that it is sent every N rounds, because the catalogue's leader reads all tables to decide.
 const SELDOM_TURNS: u32 = 10;
 
-/// What was wished for last.
+/// The last set of split requests.
 #[derive(Default)]
 struct Said {
     partitions: BTreeSet<PartitionId>,
-    /// For how many turns neither more nor less was wished for.
+    /// Rounds for which it has not changed.
     turns: u32,
 }
 
 impl Said {
-    /// Whether these wishes are said in this turn.
+    /// Whether to send these requests in this round.
     fn is_due(&mut self, wishes: &[SplitWish]) -> bool {
         let partitions: BTreeSet<PartitionId> = wishes.iter().map(|wish| wish.partition).collect();
         self.turns = if partitions == self.partitions { self.turns.saturating_add(1) } else { 0 };
@@ -45,7 +45,7 @@ impl Said {
     }
 }
 
-/// Tells the leader of the catalogue what is wished for, as long as it is polled.
+/// Sends split requests to the catalogue's leader until dropped.
 pub async fn request_splits<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
     let (mut leader, mut said) = (None, Said::default());
     loop {
@@ -53,13 +53,13 @@ pub async fn request_splits<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
         let wishes = service.meters.wishes();
         if said.is_due(&wishes) {
             let message = ShardWishes { place: service.identity.place, wishes };
-            // If nobody hears them, they are said again.
+            // Lost requests are resent.
             let _ = service.ask_leader(&mut leader, &message, Kind::Done).await;
         }
     }
 }
 
-/// Looks for partitions that have become too large, as long as it is polled.
+/// Checks for oversized partitions until dropped.
 pub async fn check_sizes<D: Disk, R: Runtime>(service: &Service<D, R>) {
     loop {
         let bytes_max = service.node.settings.partition_bytes_max();

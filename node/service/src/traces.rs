@@ -1,6 +1,6 @@
-//! What a node has kept of requests that were followed: the newest parts, within a fixed amount of memory.
+//! A node's trace buffer: the newest trace parts, within a fixed memory budget.
 //!
-//! All shards share it. Only requests that somebody follows come here.
+//! All shards share it. Only traced requests touch it.
 
 use evenkeel_wire::message::{SlowRequest, TracePart};
 use std::collections::VecDeque;
@@ -8,11 +8,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Memory for all parts together; enough for some thousand requests.
 const BYTES_MAX: usize = 4 << 20;
-/// Most memory of one part.
+/// Maximum size of one part.
 const PART_BYTES_MAX: usize = 16 << 10;
-/// Most requests that are named as the slowest ones.
+/// Maximum length of the list of slowest requests.
 const SLOWEST_MAX: usize = 100;
-/// What a part or a step takes beside its text.
+/// Memory overhead per part or step.
 const OVERHEAD_BYTES: usize = 64;
 
 /// The parts, oldest first.
@@ -31,7 +31,7 @@ fn bytes(id: &str, part: &TracePart) -> usize {
 }
 
 impl Traces {
-    /// Keeps a part of a request; the oldest ones make room. A part that is too large is not kept: false.
+    /// Stores a trace part, evicting the oldest. Returns false if the part is too large.
     pub fn keep(&self, id: &str, part: TracePart) -> bool {
         let added = bytes(id, &part);
         if added > PART_BYTES_MAX {
@@ -53,12 +53,11 @@ impl Traces {
         kept.parts.iter().filter(|(kept, _)| kept == id).map(|(_, part)| part.clone()).collect()
     }
 
-    /// The requests that took longest, the slowest first, of those whose origin has given its part to this node. At most
-    /// a hundred are named.
+    /// The slowest requests whose origin part is stored here, slowest first; at most 100.
     pub fn slowest(&self, count: usize) -> Vec<SlowRequest> {
         let (kept, count) = (self.lock(), count.min(SLOWEST_MAX));
         let mut slowest: Vec<(u64, &(String, TracePart))> = Vec::with_capacity(count + 1);
-        // Sorting thousands of them would keep a core from its work.
+        // Sorting thousands would stall the core.
         for part in kept.parts.iter().filter(|(_, part)| part.is_origin) {
             let took_ns = part.1.steps.last().map_or(0, |step| step.after_ns);
             let rank = slowest.partition_point(|(slower_ns, _)| *slower_ns >= took_ns);

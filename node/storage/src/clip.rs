@@ -1,5 +1,5 @@
-//! The keys that a partition owns of a table and a tree that it shares with others. A split leaves both as they are, and
-//! only says who owns what.
+//! The key range that a child partition owns in a shared memtable and tree. A split moves no data; it only assigns
+//! ranges.
 
 use std::rc::Rc;
 
@@ -13,7 +13,7 @@ pub(crate) struct Clip {
 }
 
 impl Clip {
-    /// The part of a range that is inside. If nothing is, its end is not behind its beginning.
+    /// Intersects a range with this one. If they are disjoint, the result's end is not after its start.
     pub(crate) fn within<'a>(
         &'a self,
         lower: &'a [u8],
@@ -26,14 +26,14 @@ impl Clip {
         (lower.max(&self.lower), upper)
     }
 
-    /// The parts of this range before `key` and from there on.
+    /// Splits this range at `key`, which goes to the right part.
     pub(crate) fn split(&self, key: &[u8]) -> [Clip; 2] {
         let Clip { lower, upper } = self.clone();
         let key: Rc<[u8]> = Rc::from(key);
         [Clip { lower, upper: Some(Rc::clone(&key)) }, Clip { lower: key, upper }]
     }
 
-    /// Leaves only what is inside of a range.
+    /// Narrows a range to its intersection with this one.
     pub(crate) fn narrow(&self, lower: &mut Vec<u8>, upper: &mut Option<Vec<u8>>) {
         if lower[..] < self.lower[..] {
             *lower = self.lower.to_vec();

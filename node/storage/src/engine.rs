@@ -1,11 +1,10 @@
-//! The engine of one shard: the seam that partitions write and read through.
+//! A shard's storage engine, through which partitions read and write.
 //!
-//! An append has put its record into the frame being built when the call returns, so the log keeps the
-//! order of the calls. Only waiting for the device is asynchronous. Reads see what was applied. A refusal
-//! changes nothing. An append that is out of order, or to a partition that is not there, is a bug in this
-//! program and stops it.
+//! An append adds its record to the current WAL frame before returning, so the WAL preserves call order; only the wait
+//! for durability is asynchronous. Reads see applied entries. A rejected call has no effect. An append out of order or
+//! to an unknown partition is a bug and panics.
 //!
-//! The engine does not know what an image means, or why a slot may be applied.
+//! The engine neither interprets images nor decides when a slot may be applied.
 
 mod checkpoint;
 mod cut;
@@ -82,8 +81,8 @@ use std::{
     rc::Rc,
 };
 
-/// The engine of one shard. A clone is another handle of the same engine. When the last handle is dropped,
-/// everything appended is still written, and then the log's task ends.
+/// A handle to a shard's engine; clones share it. When the last one is dropped, pending appends are written and the WAL
+/// task exits.
 pub struct Engine<D: Disk, R: Runtime> {
     inner: Rc<Inner<D, R>>,
 }
@@ -124,7 +123,7 @@ impl<D: Disk, R: Runtime> Clone for Engine<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Creates a partition with content. It takes appends at once, and is durable when the future resolves.
+    /// Creates a storage replica. It accepts appends immediately and is durable when the future resolves.
     pub fn create_partition(
         &self,
         id: PartitionId,
@@ -134,7 +133,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.create_partition_of(MemberKind::Storage, id, generation, meta)
     }
 
-    /// Creates a partition that keeps content and log, or only its log.
+    /// Creates a storage replica or a log replica.
     pub fn create_partition_of(
         &self,
         kind: MemberKind,
@@ -177,8 +176,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         Ok(log.commits.wait(frame))
     }
 
-    /// Drops a partition and its items at once; durable when the future resolves. From then on its records
-    /// no longer hold back any segment of the log.
+    /// Drops a partition and its items immediately. When the future resolves, the drop is durable and its records no
+    /// longer pin WAL segments.
     pub fn drop_partition(
         &self,
         id: PartitionId,
@@ -207,7 +206,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let keeps_oldest = partition.tail.oldest_segment() == log.ring.oldest();
         if keeps_oldest && matches!(log.admit(Class::Control, record_bytes(0)), Err(Refused::LogFull { .. }))
         {
-            // Damaged content is never merged. If nobody can mend it, only this makes room.
+            // A corrupt partition is never flushed. If it cannot be repaired, only dropping it frees space.
             log.ring.exceed();
         }
         let segment = log.ring.current();
@@ -245,17 +244,17 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             .map_or(Counts::default(), |partition| partition.content.counts())
     }
 
-    /// The page file: its use, what was written to it, and what its cache did.
+    /// The page file, with its usage, write and cache statistics.
     pub fn pages(&self) -> &Pages<D, R> {
         &self.inner.pages
     }
 
-    /// Why the log has stopped, if it has.
+    /// The error that stopped the WAL, if any.
     pub fn log_failure(&self) -> Option<WalFailed> {
         self.inner.log.borrow().stopped()
     }
 
-    /// Whether the disk lacks room for the log or for trees.
+    /// Whether the disk is too full for the WAL or the page file.
     pub fn is_disk_full(&self) -> bool {
         self.inner.log.borrow().ring.is_starved() || self.inner.upkeep.lacks_room()
     }
@@ -282,7 +281,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
     }
 
-    /// Writes everything appended, then stops the log; later appends fail.
+    /// Writes all pending appends and stops the WAL; later appends fail.
     pub async fn close(&self) -> Result<(), WalFailed> {
         self.stop_checkpoints();
         self.stop_scrub();

@@ -1,17 +1,17 @@
-//! Errors of the engine, and their causes.
+//! Engine errors.
 //!
-//! With a refusal the engine protects itself: nothing was done, and the same call may be repeated. A failed log is the
-//! device's fault and final. Corruption is returned as a value, so that it reaches the operator.
+//! A rejection is backpressure: the call had no effect and may be retried. A WAL failure is a device fault and
+//! permanent. Corruption is returned as a value, so that it reaches the operator.
 
 use crate::tree::TreeError;
 use evenkeel_host::{DiskError, FileId};
 use evenkeel_model::{ClusterId, Generation, NodeId, PartitionId, ShardId};
 use std::{fmt, time::Duration};
 
-/// Nothing was done. All causes but [`TooLarge`](Refused::TooLarge) pass: try again later.
+/// A write was rejected without effect. Retryable, except for [`TooLarge`](Refused::TooLarge).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The memory budget of the in-memory tables is used up; deletes are still admitted.
+    /// The memtable budget is exhausted; deletes are still admitted.
     #[error("the memtables are full: {used} of {max} bytes are in use")]
     TableFull {
         /// Bytes in use once everything appended is applied.
@@ -19,7 +19,7 @@ pub enum Refused {
         /// The budget.
         max: u64,
     },
-    /// Little is left of a shared budget, and this partition uses more than its share of it: others come first.
+    /// A shared budget is nearly exhausted and this partition exceeds its share.
     #[error("the {of} are nearly full, and this partition uses {used} bytes, more than its share of {share}")]
     AboveShare {
         /// What is nearly full.
@@ -29,7 +29,7 @@ pub enum Refused {
         /// The share reserved for each partition.
         share: u64,
     },
-    /// The log holds as many segments as it may, and none of them can be released.
+    /// The WAL is at its segment limit and none can be released.
     #[error("the WAL is full: {used} of {max} bytes are in use")]
     LogFull {
         /// Bytes of the segments in use.
@@ -37,32 +37,32 @@ pub enum Refused {
         /// The budget.
         max: u64,
     },
-    /// The disk has no room for the write, although the budgets do.
+    /// The disk is full, although the budgets are not exhausted.
     #[error("the disk is full: only deletes are accepted until space is freed")]
     DiskFull,
-    /// More is waiting to be written than the queue holds.
+    /// The write queue is full.
     #[error("the WAL queue is full")]
     Busy,
-    /// The entry does not fit into one frame, now or ever.
+    /// The entry exceeds the maximum frame size.
     #[error(
         "the write takes {bytes} bytes in stored form, counting index rows, stream records and a returned old item; \
          the limit is {max}. Lists, maps and sets of many tiny elements take the most: store them as binary values, \
          or split the item"
     )]
     TooLarge {
-        /// Size of the entry in the log.
+        /// The entry's size in the WAL.
         bytes: u64,
-        /// Largest entry the log takes.
+        /// The maximum entry size.
         max: u64,
     },
 }
 
-/// What the partitions of a shard share.
+/// A resource shared by a shard's partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shared {
-    /// Memory of tables.
+    /// Memtable memory.
     Tables,
-    /// Space for the log.
+    /// WAL space.
     Log,
 }
 
@@ -76,23 +76,23 @@ impl fmt::Display for Shared {
 }
 
 impl Refused {
-    /// When to try again: about how long it takes until there may be room. `None` if trying again is useless.
+    /// Suggested retry delay; `None` if the error is permanent.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             // Time for a few frames to be written.
             Refused::Busy => Some(Duration::from_millis(5)),
-            // Time for a merge to progress and free some room.
+            // Time for a flush to progress and free some memory.
             Refused::AboveShare { .. } | Refused::TableFull { .. } => Some(Duration::from_millis(20)),
-            // Time for a merge to end, and a flip with it.
+            // Time for a flush and a checkpoint commit.
             Refused::LogFull { .. } => Some(Duration::from_millis(250)),
-            // Time for somebody to make room.
+            // Time for disk space to be freed.
             Refused::DiskFull => Some(Duration::from_secs(1)),
             Refused::TooLarge { .. } => None,
         }
     }
 }
 
-/// The log has stopped for good: a write or flush failed, and it is not known what the device holds.
+/// The WAL has stopped permanently: a write or sync failed, so its on-disk state is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalFailed {
     /// The device refused or failed a write.
@@ -122,21 +122,21 @@ pub enum PartitionError {
         /// The generation asked for.
         generation: Generation,
     },
-    /// The log does not take more now.
+    /// The WAL rejected the write.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// The log has stopped.
+    /// The WAL has stopped.
     #[error(transparent)]
     Log(#[from] WalFailed),
 }
 
-/// The log does not go on in the latest version.
+/// The WAL format upgrade failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdoptError {
-    /// It has no room for that now.
+    /// The WAL has no space for it now.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// It has stopped.
+    /// The WAL has stopped.
     #[error(transparent)]
     Log(#[from] WalFailed),
 }
@@ -150,12 +150,12 @@ pub enum ReadError {
         /// The partition.
         id: PartitionId,
     },
-    /// A page of its tree cannot be read, or is not what it should be.
+    /// A tree page is unreadable or corrupt.
     #[error(transparent)]
     Tree(#[from] TreeError),
 }
 
-/// A table has as many frozen generations as it may.
+/// A memtable has reached its limit of frozen generations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{max} immutable memtables are still in use")]
 pub struct TooManyFrozen {
@@ -205,7 +205,7 @@ pub enum OpenError {
         /// The shard that wrote the file, as stored.
         found: u32,
     },
-    /// A frame or record is whole, but in a format that this program does not know.
+    /// A frame or record is intact but has an unsupported format.
     #[error(
         "{file} at offset {offset}: {what} {found} is unknown to this version of \
          Evenkeel; nothing was changed: start the later version that wrote it"
@@ -220,7 +220,7 @@ pub enum OpenError {
         /// Its value.
         found: u64,
     },
-    /// Acknowledged data is damaged or gone. The engine does not open, and nothing was changed.
+    /// Acknowledged data is corrupt or missing. Nothing was changed.
     #[error("{file} at offset {offset} is corrupt: expected {expected}, found {found}")]
     Corrupt {
         /// The file.

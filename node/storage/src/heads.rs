@@ -1,13 +1,13 @@
-//! The first bytes of keys, as numbers. They decide most comparisons without a look at the keys themselves.
+//! Key heads: the first eight bytes of keys as integers, which decide most comparisons.
 //!
-//! Following a reference to a key means waiting for memory that is in no cache. Encoded keys begin with a hash, so
-//! eight bytes nearly always decide, and one cache line holds those of many keys.
+//! Dereferencing a key costs a cache miss. Encoded keys start with a hash, so eight bytes nearly always suffice, and
+//! one cache line holds many heads.
 
 use std::ops::Range;
 
 const HEAD_BYTES: usize = 8;
 
-/// The first bytes, as a number that sorts as they do; a shorter key is padded with zeros. Equal heads decide nothing.
+/// A key's first bytes, zero-padded, as an order-preserving integer. Equal heads are inconclusive.
 pub(crate) fn head_of(key: &[u8]) -> u64 {
     let mut head = [0; HEAD_BYTES];
     let count = key.len().min(HEAD_BYTES);
@@ -29,8 +29,8 @@ impl Heads {
         Heads { stride, heads: (0..count).step_by(stride).map(|index| head_of(key(index))).collect() }
     }
 
-    /// The range of a list of `count` keys in which the first key not before `key` may be. All keys in front of the
-    /// range are before `key`, and none behind it is.
+    /// Narrows a search among `count` keys to the range that may hold the first key >= `key`. Keys before the range are
+    /// smaller; keys after it are not.
     pub(crate) fn around(&self, key: &[u8], count: usize) -> Range<usize> {
         let head = head_of(key);
         let before = self.heads.partition_point(|other| *other < head);

@@ -1,13 +1,13 @@
-//! Records which run wrote which frames of a log, over all its starts. It tells a shard whether its log still contains
-//! what others have heard of it.
+//! Records which run (the time between two starts) wrote which WAL frames, so that a shard can check that its WAL still
+//! contains what peers have seen.
 //!
-//! A log that was restored from an older copy reuses frame numbers that were given before, but in other runs. And the
-//! run in which the copy was made ends earlier in the restored log than others know.
+//! A WAL restored from an older copy reuses frame numbers, but under other run ids, and the run during which the copy
+//! was taken ends earlier than peers remember.
 
-/// How far a log has come: its last durable frame, and the run that says so.
+/// A WAL position: the last durable frame and the run that reported it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogEnd {
-    /// Drawn at random by each start.
+    /// Chosen randomly at each start.
     pub run: u64,
     /// Sequence of the frame.
     pub frame: u64,
@@ -19,7 +19,7 @@ const RUNS_MAX: usize = 256;
 /// A run and its frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// Its number.
+    /// The run id.
     pub id: u64,
     /// Its first frame.
     pub first: u64,
@@ -27,12 +27,12 @@ pub struct Run {
     pub last: u64,
 }
 
-/// The runs of a log, oldest first.
+/// The WAL's runs, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History(pub(crate) Vec<Run>);
 
 impl History {
-    /// Notes that a run wrote this frame. Frames come in order, and may be repeated.
+    /// Records that a run wrote this frame. Frames arrive in order and may repeat.
     pub(crate) fn pass(&mut self, id: u64, frame: u64) {
         if let Some(newest) = self.0.last_mut() {
             if newest.id == id || frame <= newest.first {
@@ -46,9 +46,8 @@ impl History {
         self.0.push(Run { id, first: frame, last: frame });
     }
 
-    /// Forgets the shortest run of the older half; of several equally short ones, the oldest. Of the newer half none is
-    /// forgotten, however short: it may be the last one that a core has heard of. A process that keeps ending right
-    /// after its start leaves many short runs, and they do not displace the long ones.
+    /// Evicts the shortest run in the older half, the oldest on a tie, so that a crash loop's short runs do not
+    /// displace long ones. The newer half is kept, since any of those may be the last that a peer saw.
     fn forget_one(&mut self) {
         let older = &self.0[..RUNS_MAX / 2];
         let shortest = older.iter().enumerate().min_by_key(|(_, run)| run.last - run.first);
@@ -57,7 +56,7 @@ impl History {
         }
     }
 
-    /// Whether an earlier run has reached the frame that somebody has heard of.
+    /// Whether an earlier run reached the position that a peer has seen.
     pub(crate) fn holds(&self, known: LogEnd) -> bool {
         self.0.iter().any(|run| run.id == known.run && known.frame <= run.last)
     }

@@ -1,13 +1,12 @@
-//! The storage engine of one shard: a durable, ordered log with the entries of many partitions, and their
-//! items in tables and trees. It is async over two small traits.
+//! A shard's storage engine: one WAL shared by many partitions, each with a memtable and a B+tree. It is async over two
+//! small traits.
 //!
-//! - [`evenkeel_host`] is the only way out: this crate does no IO, reads no clock and draws no random
-//!   number of its own.
-//! - [`wal`] makes entries durable and finds them again; tables keep recently applied items in memory.
-//! - [`space`] stores pages, and [`tree`] builds trees of them for the rest of the items.
-//! - [`engine`] is the interface to all of these.
+//! - [`evenkeel_host`] provides all IO, time and randomness.
+//! - [`wal`] makes entries durable and recovers them; memtables hold recently applied items.
+//! - [`space`] stores pages, from which [`tree`] builds trees for the remaining items.
+//! - [`engine`] is the public interface.
 //!
-//! The crate knows nothing of replication, of tables as users see them, of sockets or of the kernel.
+//! The crate is unaware of replication, user tables, sockets and the kernel.
 
 mod attribution;
 mod clip;

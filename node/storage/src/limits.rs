@@ -1,4 +1,4 @@
-//! Limits of the log and the tables, with their units; their relations are proved at compile time.
+//! WAL and memtable limits, with units. Their relations are checked at compile time.
 
 use crate::wal;
 use evenkeel_host::BLOCK_BYTES;
@@ -16,68 +16,65 @@ pub const ENTRY_BYTES_MAX: usize = FRAME_BYTES_MAX - BLOCK_BYTES;
 pub const SEGMENT_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// Maximum number of frames written at the same time. Two hide the device's latency; recovery relies on this limit.
 pub const WRITES_IN_FLIGHT_MAX: usize = 2;
-/// A busy log begins a second write only for this many bytes. A smaller one costs more processor time than its records
-/// gain by leaving earlier.
+/// A busy WAL starts a second concurrent write only at this size. A smaller one costs more CPU than it saves in
+/// latency.
 pub const GATHERED_BYTES_MIN: usize = 16 * 1024;
 /// Full frames that may wait for their turn to be written.
 pub const FRAMES_QUEUED_MAX: usize = 16;
 /// Largest description of a partition.
 pub const META_BYTES_MAX: usize = 64 * 1024;
-/// Largest memo that the owner of a shard may store.
+/// Maximum size of a shard's memo.
 pub const MEMO_BYTES_MAX: usize = 1024 * 1024;
-/// Unapplied entries of a partition up to this size are written once more, so that old segments can go.
+/// A partition's pending entries are rewritten up to this size, so that old segments can be released.
 pub const MOVED_BYTES_MAX: u64 = 64 * 1024;
-/// What a partition that keeps only its log holds should take no more memory than this, and no more than the log's
-/// budget divided by [`WAITING_PART`]. That much is written once more, so that old segments can go.
+/// Soft limit on a log replica's retained entries, also capped at the WAL budget divided by [`WAITING_PART`]. That much
+/// is rewritten to release old segments.
 pub const WAITING_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// See [`WAITING_BYTES_MAX`].
 pub const WAITING_PART: u64 = 16;
-/// All such partitions together should hold no more than the log's budget divided by this, or there would be no room to
-/// write it all once more. While tables have filled most of their memory, the same part of that is the limit too. If they
-/// hold more, each gets only its share.
+/// All log replicas together should hold at most 1/N of the WAL budget, leaving space to rewrite it, and 1/N of the
+/// memtable budget while that is mostly used. Beyond that, each is limited to its share.
 pub const WAITING_TOGETHER_PART: u64 = 4;
-/// The log's budget divided by this is the most that may stay for a reader. Merges are due at half of the budget.
+/// At most 1/N of the WAL budget is retained for a tailing reader. Flushes are due at half the budget.
 pub const HELD_PART: u64 = 4;
-/// Frozen generations of one table that may wait for a merge.
+/// Maximum frozen generations per memtable awaiting a flush.
 pub const FROZEN_GENERATIONS_MAX: usize = 4;
-/// Memory that an item costs in a table beside its key and image: a slot of a tree node that is two thirds full, and
-/// its part of the nodes above.
+/// Memtable overhead per item: a slot in a two-thirds-full B-tree node, plus a share of the inner nodes.
 pub const TABLE_ITEM_OVERHEAD_BYTES: u64 = 76;
-/// Memory that a key or an image takes beside its bytes: two reference counts.
+/// Overhead per key or image: two reference counts.
 pub const SHARED_OVERHEAD_BYTES: usize = 16;
-/// Memory that an applied entry kept for others takes beside its keys, images and note.
+/// Overhead per cached applied entry, excluding keys, images and metadata.
 pub const RECENT_ENTRY_OVERHEAD_BYTES: u64 = 256;
-/// The memory budget divided by this stays reserved for such entries, even if tables could fill all of it.
+/// 1/N of the memory budget is reserved for such entries, even if memtables could use it.
 pub const RECENT_PART: u64 = 16;
-/// The memory budget divided by this is the most that owners may use to remember things about their partitions. What
-/// they forget may be repeated.
+/// The caller's per-partition state may use at most 1/N of the memory budget. Writes whose outcomes it evicts may still
+/// be retried.
 pub const REMEMBERED_PART: u64 = 2;
-/// Most memory for keys and images of one page of a range, whatever sizes the items name. With one item more the page
-/// still fits into a message.
+/// Maximum memory for the keys and images of a result page, regardless of declared item sizes. A page with one more
+/// item still fits in a message.
 pub const PAGE_MEMORY_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum length of a new page file: a shard without trees needs no more.
 pub const FIRST_PAGE_FILE_BYTES: u64 = 512 * 1024;
-/// Maximum number of blocks in one piece of an inventory.
+/// Maximum blocks per manifest piece.
 pub const INVENTORY_PIECE_BLOCKS_MAX: u32 = 256;
-/// The budgets for tables and log each have a reserve for partitions that use no more than their share: the budget
-/// divided by this.
+/// 1/N of both the memtable and WAL budgets is reserved for partitions within their share.
 pub const KEPT_PART: u64 = 8;
-/// After a merge has met an unreadable page, no merge of that partition begins for this long.
+/// Backoff before flushing a partition again after an unreadable page.
 pub const STUCK_AGAIN_NS: u64 = 10 * 1_000_000_000;
-/// Polling interval while an install waits for a merge to finish.
+/// Polling interval while an install waits for a flush.
 pub const MERGE_LOOKED_AFTER: Duration = Duration::from_millis(5);
 /// Minimum interval between the starts of two scrub rounds.
 pub const SCRUB_ROUND_NS: u64 = 3600 * 1_000_000_000;
-/// How often a scrub that is switched off looks whether it has a pace again.
+/// How often a paused scrub polls its rate setting.
 pub const SCRUB_PAUSED_LOOK_NS: u64 = 1_000_000_000;
-/// Approximate time for which a scrub holds pages that merges give up.
+/// Approximate time for which a scrub pins pages that flushes release.
 pub const SCRUB_STRETCH_NS: u64 = 1_000_000_000;
-/// Memory that a scrub reads a segment with.
+/// Read buffer size for scrubbing a segment.
 pub const SCRUB_READ_BYTES: usize = 64 * 1024;
-/// Memory with which a log is followed that has grown by at least twice as much. Each read costs a core about the same,
-/// whatever its size.
+/// Read buffer size for a tailing reader that is at least twice this far behind. A read's CPU cost hardly depends on
+/// its size.
 pub const FOLLOW_READ_BYTES: usize = 1024 * 1024;
-/// Memory that recovery reads a segment with.
+/// Read buffer size for recovery.
 pub const RECOVERY_READ_BYTES: usize = 1024 * 1024;
 
 const _: () = assert!(FRAME_BYTES.is_multiple_of(BLOCK_BYTES) && FRAME_BYTES_MAX.is_multiple_of(BLOCK_BYTES));

@@ -1,10 +1,10 @@
-//! The pace at which background work shares its core: it runs in slices with pauses between them. The more
-//! urgent the work, the shorter the pauses; in a hurry it only lets others run.
+//! Pacing of background work: time slices separated by pauses. Higher urgency shortens the pauses; at maximum urgency
+//! the work only yields.
 
 use evenkeel_host::{Disk, Runtime};
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-/// Longest time that others wait for a slice to end.
+/// Length of a time slice: the longest that other tasks wait.
 const SLICE_NS: u64 = 300_000;
 /// When nothing is urgent, a pause is this many times as long as the slice before it.
 const PAUSE_TO_SLICE: f64 = 3.0;
@@ -12,10 +12,10 @@ const PAUSE_TO_SLICE: f64 = 3.0;
 const PAUSE_NS_MAX: u64 = 10 * SLICE_NS;
 /// Shortest pause. A core that has nothing else to do falls asleep, and takes longer than this to wake up.
 const PAUSE_NS_MIN: u64 = 20_000;
-/// Number of tasks, at most, through which the end of an operation reaches those who wait for it.
+/// Maximum task hops between an IO completion and its waiters.
 const HOPS: usize = 3;
 
-/// The pace of one piece of background work.
+/// The pacer of one background job.
 pub(crate) struct Pace<D, R> {
     disk: D,
     runtime: R,
@@ -23,33 +23,33 @@ pub(crate) struct Pace<D, R> {
     pressure: Pressure,
 }
 
-/// Merges are due above this part of a budget.
+/// The usage above which flushes are due.
 pub(crate) fn due(budget: u64) -> u64 {
     budget / 2
 }
 
-/// Merges hurry above this part of a budget, and the rest is given out as they progress.
+/// The usage above which flushes run at full speed and the remaining budget is released as they progress.
 pub(crate) fn hurried(budget: u64) -> u64 {
     budget - budget / 4
 }
 
-/// How urgently this budget needs merges.
+/// Flush urgency for this budget.
 pub(crate) fn pressure(used: u64, budget: u64) -> f64 {
     let (due, hurried) = (due(budget), hurried(budget));
     used.saturating_sub(due) as f64 / (hurried - due).max(1) as f64
 }
 
-/// How urgent background work is at the moment: 0 if not at all, 1 if it must hurry.
+/// Current urgency of background work, from 0 (none) to 1 (full speed).
 pub(crate) type Pressure = Rc<dyn Fn() -> f64>;
 
 impl<D: Disk, R: Runtime> Pace<D, R> {
-    /// Starts the pace of a piece of work now.
+    /// Starts pacing a job.
     pub(crate) fn new(disk: D, runtime: R, pressure: Pressure) -> Self {
         let since_ns = Cell::new(runtime.now_ns());
         Pace { disk, runtime, since_ns, pressure }
     }
 
-    /// Lets others run if the slice is used up. Call it often: nobody else runs between two calls.
+    /// Yields or pauses if the slice is used up. Call it often: no other task runs between calls.
     pub(crate) async fn breathe(&self) {
         self.disk.pass_on();
         let worked_ns = self.runtime.now_ns().saturating_sub(self.since_ns.get());

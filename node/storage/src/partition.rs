@@ -1,11 +1,11 @@
-//! What the engine knows of one partition, in four parts: the [end of its log](Tail), its [content](Content), its
-//! [standing](Standing) in the shard, and what the log [said](Found) when it was read.
+//! The engine's per-partition state: the [end of its log](Tail), its [content](Content), its identity and promises
+//! ([standing](Standing)), and its recovery results (`Found`).
 //!
-//! Bytes are counted as they will be once everything appended is applied, so that pending entries cannot overrun the
-//! budget of the tables. An entry is charged when it is appended, less the size of unfrozen items that it replaces.
+//! Memory is accounted as if all pending entries were applied, so they cannot overrun the memtable budget. An entry is
+//! charged on append, minus the unfrozen items it replaces.
 //!
-//! An entry that takes the slot of an unapplied one drops it and all that follow. Applied entries stay. This module
-//! knows nothing of frames, files or tasks, nor why entries are replaced.
+//! Overwriting a pending entry drops it and all later ones; applied entries are never dropped. This module is unaware
+//! of frames, files and tasks.
 
 mod content;
 mod found;
@@ -55,7 +55,7 @@ impl Partition {
         }
     }
 
-    /// The partition as a flip has recorded it; `state` is that of its owner.
+    /// Restores a partition from its manifest row and the caller's `state`.
     pub(crate) fn from_checkpoint(checkpoint: InventoryRow, state: Option<Vec<u8>>) -> Self {
         let base = Position { slot: checkpoint.applied, checksum: checkpoint.checksum };
         let mut standing = Standing::new(checkpoint.generation, checkpoint.meta.to_vec());
@@ -74,7 +74,7 @@ impl Partition {
         Partition { found, ..Partition::from_checkpoint(row, None) }
     }
 
-    /// Takes over the result of a checkpoint, which holds the frozen state.
+    /// Installs a checkpoint that includes the frozen state.
     pub(crate) fn checkpointed(&mut self, frozen: &Pinned, row: InventoryRow, mark: Option<Mark>) {
         if row.is_spill() {
             self.standing.isolation = Isolation::Spilled;
@@ -88,9 +88,9 @@ impl Partition {
         self.charge_again();
     }
 
-    /// The partitions that take this one's place when it is split at `key`. They go on behind `end`, its last entry,
-    /// which is applied; `frame` has the record of the split. They share content and notes, and have promised nothing.
-    /// Until they have pages of their own, they are parts of the partition with the life `whole`.
+    /// Splits this partition at `key`. The children continue after `end`, its last entry, which is applied; `frame`
+    /// holds the split record. They share data and entry metadata and have no promises. Until the physical split they
+    /// belong to the parent incarnation `whole`.
     pub(crate) fn split(
         self,
         whole: u64,
@@ -110,21 +110,20 @@ impl Partition {
         [part(one, left), part(other, right)]
     }
 
-    /// Takes over the result of a cut: a tree of its own, which includes the frozen state.
+    /// Installs the tree from a physical split, which includes the frozen state.
     pub(crate) fn stand_alone(&mut self, frozen: &Pinned, checkpoint: InventoryRow) {
         self.checkpointed(frozen, checkpoint, None);
         self.content.stand_alone();
         self.standing.set_stage(Stage::Recorded);
     }
 
-    /// Whether a merge may begin: none is under way or held off, and the partition is not sealed.
+    /// Whether a flush may start: none is running or blocked, and the partition is not sealed.
     pub(crate) fn may_be_merged(&self) -> bool {
         !self.content.is_merging() && !self.standing.is_sealed()
     }
 
-    /// The row that a flip records for the partition with a tree of what is applied, but without that tree and the
-    /// owner's state. `current` is the earliest segment that the next record can be in, and `newest` the frame of the
-    /// newest record.
+    /// The manifest row for a flush of the applied state, without tree and caller state. `current` is the earliest
+    /// possible segment of the next record; `newest` is the newest record's frame.
     pub(crate) fn row(&self, id: PartitionId, current: u32, newest: u64) -> InventoryRow {
         let applied = self.tail.applied();
         InventoryRow {
@@ -146,13 +145,13 @@ impl Partition {
         }
     }
 
-    /// Gives back memory that is not needed while the partition is idle.
+    /// Frees an idle partition's spare memory.
     pub(crate) fn rest(&mut self) {
         self.tail.rest();
         self.content.rest();
     }
 
-    /// Adds an entry of the log. It replaces the entry in its slot and all behind it.
+    /// Appends an entry, replacing any entries from its slot on.
     pub(crate) fn append(&mut self, entry: Entry, checksum: u128, at: RecordPlace) {
         if entry.slot <= self.tail.end().slot {
             self.tail.truncate(Slot(entry.slot.0 - 1));
@@ -171,7 +170,7 @@ impl Partition {
         self.tail.pending().for_each(|(entry, ..)| self.content.charge(entry));
     }
 
-    /// Moves the pending entries up to `slot` into the table. Each is first shown to `visit`, which may stop the move.
+    /// Applies pending entries up to `slot` to the memtable. `visit` sees each first and may stop.
     pub(crate) fn apply(&mut self, slot: Slot, mut visit: impl FnMut(&Entry) -> ControlFlow<()>) {
         assert!(slot <= self.tail.end().slot, "only what was appended is applied");
         let mut flow = ControlFlow::Continue(());
@@ -181,8 +180,8 @@ impl Partition {
         self.tail.shed();
     }
 
-    /// Restarts the partition behind a chosen entry: the content is the given tree, and of the log only what continues
-    /// that entry stays. Records before `frame` are no longer needed.
+    /// Restarts the partition after a chosen entry with the given tree, keeping only entries that chain to it. Records
+    /// before `frame` become obsolete.
     pub(crate) fn begin(
         &mut self,
         base: Position,
@@ -196,14 +195,13 @@ impl Partition {
         self.charge_again();
     }
 
-    /// Notes that everything up to `slot` is accepted under `ballot`.
+    /// Marks everything up to `slot` as accepted under `ballot`.
     pub(crate) fn accept(&mut self, ballot: Ballot, slot: Slot) {
         self.standing.note_promise(ballot);
         self.tail.accept(ballot, slot);
     }
 
-    /// Whether recovery needs a record of the log. It does not need one that is in the checkpoint, was replaced by an
-    /// entry in the checkpoint, or was written once more further on.
+    /// Whether replay needs this record: not if the checkpoint includes or supersedes it, or it was rewritten later.
     pub(crate) fn passes_checkpoint(&mut self, at: RecordPlace, record: &RecordView<'_>) -> bool {
         let RecordHeader { kind, slot, .. } = record.header;
         let Some(checkpoint) = self.content.checkpoint() else { return true };
@@ -228,8 +226,8 @@ impl Partition {
         is_next
     }
 
-    /// Whether a record that begins or ends a life of the partition belongs to an earlier life than this one. The end
-    /// of a life begins a frame of its own, so it is never in the frame of that life's checkpoint.
+    /// Whether a create or drop record belongs to an earlier incarnation. A drop record starts a new frame, so it never
+    /// shares the frame of that incarnation's checkpoint.
     pub(crate) fn is_younger_than(&self, at: RecordPlace) -> bool {
         self.content.checkpoint().is_some_and(|checkpoint| at.frame <= checkpoint.log.frame)
     }
@@ -243,10 +241,10 @@ impl Partition {
         }
     }
 
-    /// The log says that entries up to `slot` are chosen. What the owner must remember of them is kept for it; notes
-    /// are kept for `notes_ns` of the log's time.
+    /// Applies replayed entries that are chosen up to `slot`. Their metadata is retained for the caller, for `notes_ns`
+    /// of log time unless it is lasting.
     pub(crate) fn replay_chosen(&mut self, slot: Slot, notes_ns: u64) {
-        // Whoever keeps only the log remembers nothing of single writes.
+        // A log replica keeps no per-write metadata.
         let notes_ns = if self.content.is_absent() { 0 } else { notes_ns };
         let mut found = std::mem::take(&mut self.found);
         let upto = slot.min(self.tail.end().slot).max(self.tail.applied().slot);
@@ -257,21 +255,21 @@ impl Partition {
         self.found = found;
     }
 
-    /// The log restarts here, with the state that the owner recorded for that.
+    /// Replays a log restart, with the caller's recorded state.
     pub(crate) fn replay_begin(&mut self, header: &RecordHeader, checksum: u128, state: &[u8], frame: u64) {
         self.begin(Position { slot: header.slot, checksum }, header.timestamp, frame, None);
         self.found.begin(state);
     }
 
-    /// Another replica takes the partition over as of the last applied entry: what is behind it is void, and so are all
-    /// promises. Nothing is kept for others until its owner says so again.
+    /// Hands the partition to a new replica at the last applied entry, discarding later entries and all promises.
+    /// Retention for other replicas is reset.
     pub(crate) fn hand_on(&mut self, meta: &[u8]) {
         self.tail.hold_behind(None);
         self.forget_pending();
         self.standing.hand_on(meta);
     }
 
-    /// Notes that frames of the log up to this one are lost.
+    /// Records a WAL gap ending at this frame.
     pub(crate) fn doubt(&mut self, last_lost: u64) {
         let checkpoint = self.content.checkpoint();
         let is_written_down_since = checkpoint.is_some_and(|checkpoint| checkpoint.log.frame > last_lost);
@@ -280,16 +278,16 @@ impl Partition {
         }
     }
 
-    /// An entry continues the known log, so nothing before it is missing.
+    /// An entry chains to the known log, proving that nothing before it is missing.
     pub(crate) fn vouch(&mut self) {
         self.found.vouch();
     }
 
-    /// Goes on with an entry that does not continue the known log. Everything before it is applied, since no later
-    /// entry will say that it was chosen.
+    /// Resumes at an entry that does not chain to the known log. Applies all earlier entries, since no later one will
+    /// mark them chosen.
     pub(crate) fn go_on_with(&mut self, entry: Entry, checksum: u128, at: RecordPlace, notes_ns: u64) {
         if entry.slot <= self.tail.applied().slot {
-            // The entry belongs to a log that was written over.
+            // The entry belongs to an overwritten log suffix.
             return;
         }
         let before = Slot(entry.slot.0 - 1);
@@ -300,8 +298,8 @@ impl Partition {
         self.append(entry, checksum, at);
     }
 
-    /// Recovery has read the log up to the frame before this one. Once a damaged partition has been merged, nothing
-    /// that the log says of it up to here is read again.
+    /// Finishes replay before `next_frame`. Once a corrupt partition is flushed, its earlier records are never replayed
+    /// again.
     pub(crate) fn end_of_log(&mut self, next_frame: u64, notes_ns: u64) {
         if self.found.missing().is_some() {
             self.replay_chosen(self.tail.end().slot, notes_ns);
@@ -309,7 +307,7 @@ impl Partition {
         }
     }
 
-    /// What recovery found out about the partition.
+    /// The partition's recovery result.
     pub(crate) fn recovered(&mut self, id: PartitionId) -> RecoveredPartition {
         let (begun, lasting, noted) = self.found.take_for_owner();
         let pending = self.tail.pending();

@@ -1,5 +1,5 @@
-//! All partitions of a shard: their totals, [how the log's records restore them](replay) at start, and [those that were
-//! split](uncut) and are still whole on disk. This module knows nothing of frames, files or tasks.
+//! A shard's partitions: their totals, WAL replay (`replay`), and parents awaiting a physical split (`uncut`). This
+//! module is unaware of frames, files and tasks.
 
 mod replay;
 mod totals;
@@ -34,56 +34,56 @@ use std::{
 pub(crate) struct Partitions {
     /// Boxed, so that spare capacity of the map takes little memory.
     map: HashMap<PartitionId, Box<Partition>>,
-    /// Number of partitions that there have been.
+    /// Incarnation counter.
     lives: u64,
     totals: Totals,
-    /// Those that wait to be recorded by a flip, and maybe some that were.
+    /// Partitions waiting for a checkpoint commit; may contain stale ids.
     sealed: Vec<PartitionId>,
     budget: u64,
-    /// The merge that makes room, if one is under way.
+    /// The space-freeing flush in progress, if any.
     merging: Option<Rc<Progress>>,
     notes_ns: u64,
-    /// Partitions that were split and are still whole on disk, by their lives.
+    /// Parents awaiting a physical split, by incarnation.
     uncut: BTreeMap<u64, Whole>,
-    /// Partitions with missing records in the log. The record of their end must follow.
+    /// Partitions with missing WAL records. A drop record must follow.
     orphans: HashMap<PartitionId, Orphan>,
-    /// The log being read lacks frames: a partition with missing records is damaged.
+    /// The WAL being replayed has gaps, so missing records mean a corrupt partition.
     pub(crate) is_salvage: bool,
-    /// The shard may have held partitions of which no trace is left.
+    /// The shard may have lost entire partitions without a trace.
     pub(crate) is_forgetful: bool,
-    /// The runs that have written the log.
+    /// The runs that have written the WAL.
     pub(crate) history: History,
-    /// The memo of the shard's owner.
+    /// The caller's shard-level memo.
     pub(crate) memo: Rc<[u8]>,
-    /// Dropped partitions that are still in the inventory.
+    /// Dropped partitions that are still in the manifest.
     pub(crate) gone: Vec<Gone>,
     pub(crate) entries_replayed: u64,
     pub(crate) quarantine: Quarantine,
 }
 
-/// Progress of a merge.
+/// Progress of a flush.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// Bytes of all tables when the merge began.
+    /// Total memtable bytes when the flush started.
     from_bytes: Cell<u64>,
-    /// Items of the table already merged, and items to merge.
+    /// Items flushed so far, and in total.
     merged: Cell<u64>,
     items: u64,
 }
 
 impl Progress {
-    /// A merge of this many items.
+    /// A flush of `items` items.
     pub(crate) fn of(items: u64) -> Rc<Progress> {
         Rc::new(Progress { items, ..Progress::default() })
     }
 
-    /// Counts one more merged item.
+    /// Counts one flushed item.
     pub(crate) fn pass(&self) {
         self.merged.set(self.merged.get() + 1);
     }
 
-    /// How far tables may fill now, if they may fill `most` of the budget in the end. A quarter of the room left when
-    /// the merge began is available at once, and the rest as the merge progresses.
+    /// The current memtable limit, which rises to `most`. A quarter of the headroom at the start of the flush is
+    /// available immediately, the rest as it progresses.
     fn room(&self, budget: u64, most: u64) -> u64 {
         let from = self.from_bytes.get().min(most);
         let (items, merged) = (self.items.max(1), self.merged.get().min(self.items));
@@ -92,24 +92,24 @@ impl Progress {
     }
 }
 
-/// A partition that has ended, and that the inventory may still have. Until a flip without it is durable, the log must
-/// show that it has ended.
+/// A dropped partition that may still be in the manifest. The WAL must keep its drop record until a checkpoint without
+/// it is durable.
 #[derive(Debug)]
 pub(crate) struct Gone {
-    /// Its row, until a batch that waits for a flip has given up its pages.
+    /// Its row, until a batch awaiting commit has released its pages.
     unreleased: Option<InventoryRow>,
-    /// The frame with the record of its end.
+    /// The frame of its drop record.
     frame: u64,
-    /// The segments with the oldest of its records, and the one with the record of its end.
+    /// The segments of its oldest records and of its drop record.
     pub(crate) segments: Vec<u32>,
 }
 
-/// A partition with missing records. Its creation may be in a segment that is gone. Or its content may have been
-/// replaced, which the log does not record: then later records do not continue the earlier ones.
+/// A partition with missing records: its create record was trimmed, or a snapshot install, which is not logged, broke
+/// the chain.
 #[derive(Debug)]
 pub(crate) struct Orphan {
     pub(crate) id: PartitionId,
-    /// The first record that does not continue the earlier ones.
+    /// The first record that does not chain.
     pub(crate) at: RecordPlace,
     pub(crate) expected: String,
     pub(crate) found: String,
@@ -153,19 +153,18 @@ impl Partitions {
         self.map.len()
     }
 
-    /// Bytes of all items once everything appended is applied.
+    /// Memtable bytes once all pending entries are applied.
     pub(crate) fn bytes(&self) -> u64 {
         self.totals.bytes
     }
 
-    /// The budget for [`bytes`](Self::bytes): the whole budget less what owners use, within their limit, to remember
-    /// things.
+    /// The budget for [`bytes`](Self::bytes): the total minus the caller's per-partition state, up to its limit.
     pub(crate) fn bytes_max(&self) -> u64 {
         self.budget - self.totals.remembered_bytes.min(self.budget / REMEMBERED_PART)
     }
 
-    /// Bytes that merges can free, and the part of the budget that is left for them. What waits is not in the reserve,
-    /// and so counts for more: merges must be due before anybody is refused.
+    /// Flushable bytes and the budget left for them. Log replica entries cannot use the reserve, so they weigh more:
+    /// flushes must be due before any write is rejected.
     pub(crate) fn mergeable_bytes(&self) -> (u64, u64) {
         let taken = self.totals.waiting_bytes + self.totals.waiting_bytes / (KEPT_PART - 1);
         (self.totals.bytes - self.totals.waiting_bytes, self.bytes_max().saturating_sub(taken))
@@ -175,7 +174,7 @@ impl Partitions {
         self.totals.pending_bytes
     }
 
-    /// Items in the tables, deletions that hide older items included.
+    /// Memtable entries, including tombstones.
     pub(crate) fn items(&self) -> u64 {
         self.totals.items
     }
@@ -188,32 +187,31 @@ impl Partitions {
         self.totals.remembered_bytes
     }
 
-    /// Sets how much the owner remembers of a partition, and returns how much that may be: the whole limit for owners,
-    /// or a fair share of it if together they remember more.
+    /// Sets the size of the caller's state for a partition and returns its limit: the total for such state, or a fair
+    /// share if that is exceeded.
     pub(crate) fn remember(&mut self, id: PartitionId, bytes: u64) -> u64 {
         self.counted(id, |partition| partition.standing.remember(bytes));
         let most = self.budget / REMEMBERED_PART;
         if self.totals.remembered_bytes <= most { most } else { most / self.map.len().max(1) as u64 }
     }
 
-    /// Notes the beginning of a merge that makes room.
+    /// Records the start of a space-freeing flush.
     pub(crate) fn begin_progress(&mut self, progress: &Rc<Progress>) {
         progress.from_bytes.set(self.totals.bytes);
         self.merging = Some(Rc::clone(progress));
     }
 
-    /// Notes the end of that merge.
+    /// Records the end of that flush.
     pub(crate) fn end_progress(&mut self, progress: &Rc<Progress>) {
         self.merging.take_if(|merging| Rc::ptr_eq(merging, progress));
     }
 
-    /// Checks that the budget has room for what `operations` add. Pure removals always fit. The last part of the budget
-    /// is reserved for partitions that use no more than their share, so they find room whatever the others do. While a
-    /// merge is under way, the others get the remaining room bit by bit as it progresses. If they got it all at the
-    /// beginning, they would have to wait for the merge to end.
+    /// Checks that `operations` fit the memtable budget. Pure deletes always fit. The last part of the budget is
+    /// reserved for partitions within their share. During a flush, the others get the remaining headroom gradually;
+    /// otherwise they would use it up and stall until the flush ends.
     ///
-    /// A partition that keeps only its log is never refused. No merge can make room for it: it lets go of entries when
-    /// its group has another copy, which comes only after what the leader has let in is chosen.
+    /// A log replica is never rejected. Flushing cannot help it: it discards entries only once its group has another
+    /// storage replica, which requires the entries that the leader admitted to be chosen.
     pub(crate) fn check_room(&self, id: PartitionId, operations: &[Operation]) -> Result<(), Refused> {
         let most: u64 = operations.iter().map(cost).sum();
         let max = self.bytes_max();
@@ -236,14 +234,14 @@ impl Partitions {
         if kept > 0 && used > share {
             return Err(Refused::AboveShare { of: Shared::Tables, used, share });
         }
-        // What log replicas hold takes nothing from anybody's share.
+        // Log replica entries do not reduce any partition's share.
         if bytes - self.totals.waiting_bytes > if kept > 0 { max } else { for_all } {
             return Err(Refused::TableFull { used: self.totals.bytes, max });
         }
         Ok(())
     }
 
-    /// Checks the share of a partition in the log, which is so full that only its reserve is left.
+    /// Checks a partition's WAL share when only the reserve is left.
     pub(crate) fn check_log_share(&self, id: PartitionId, bytes: u64, log_max: u64) -> Result<(), Refused> {
         let (kept, share) = (self.kept(log_max), self.share(log_max));
         let used = self.map.get(&id).map_or(0, |partition| partition.tail.logged_bytes() + bytes);
@@ -253,8 +251,8 @@ impl Partitions {
         Ok(())
     }
 
-    /// How much memory the entries of a partition that keeps only its log should take at most. If all such partitions
-    /// together hold much of the log, or of the memory for tables while that is short, it is only a share.
+    /// Soft memory limit of one log replica. It drops to a fair share if log replicas together hold much of the WAL, or
+    /// of the memtable budget while that is scarce.
     pub(crate) fn waiting_max(&self, log_max: u64) -> u64 {
         let (most, memory) = (WAITING_BYTES_MAX.min(log_max / WAITING_PART), self.bytes_max());
         let least = memory.min(log_max);
@@ -269,7 +267,7 @@ impl Partitions {
         if self.map.len() > 1 { budget / KEPT_PART } else { 0 }
     }
 
-    /// The share of each partition: it always finds this much room, whatever the others use.
+    /// Each partition's guaranteed share of a budget.
     fn share(&self, budget: u64) -> u64 {
         budget / KEPT_PART / self.map.len().max(1) as u64
     }
@@ -282,8 +280,8 @@ impl Partitions {
         assert!(before.is_none(), "a partition is created once");
     }
 
-    /// Removes a partition; the record of its end is at `dropped_at`. Returns the segments that it no longer needs once
-    /// that record is durable. If a flip must come first, they are kept with the partition in `gone`.
+    /// Removes a partition whose drop record is at `dropped_at`. Returns the segments to unpin once that is durable. If
+    /// a checkpoint commit must come first, they stay with the partition in `gone`.
     pub(crate) fn remove(&mut self, id: PartitionId, dropped_at: RecordPlace) -> Vec<u32> {
         let Some(partition) = self.take(id) else { return Vec::new() };
         let RecordPlace { segment, frame } = dropped_at;
@@ -296,14 +294,14 @@ impl Partitions {
         Vec::new()
     }
 
-    /// Takes a partition out, with all that it counts for.
+    /// Removes a partition and its contribution to the totals.
     fn take(&mut self, id: PartitionId) -> Option<Partition> {
         let partition = self.map.remove(&id)?;
         self.totals.change(id, Account::of(&partition), Account::default());
         Some(*partition)
     }
 
-    /// Adds a partition that the next flip will record.
+    /// Adds a partition that is sealed until the next checkpoint commit.
     pub(crate) fn insert_sealed(&mut self, row: InventoryRow) {
         let (id, mut partition) = (row.id, Partition::from_checkpoint(row, None));
         partition.standing.set_stage(Stage::Sealed);
@@ -311,8 +309,8 @@ impl Partitions {
         self.insert(id, partition);
     }
 
-    /// Replaces a partition's content, for the next flip to record; `frame` is the newest one of the log. Work begun for
-    /// the old content is then useless. Returns the new number of the partition's life.
+    /// Replaces a partition's data, pending the next checkpoint commit; `frame` is the newest WAL frame. Returns the
+    /// new incarnation, which invalidates work on the old data.
     pub(crate) fn renew(&mut self, id: PartitionId, frame: u64, change: impl FnOnce(&mut Partition)) -> u64 {
         if let Some(whole) = self.get(id).and_then(|partition| partition.standing.part_of()) {
             self.leave(whole, id, frame);
@@ -329,25 +327,25 @@ impl Partitions {
         life
     }
 
-    /// Whether a partition of this life still waits to be recorded by a flip.
+    /// Whether this incarnation is still waiting for a checkpoint commit.
     pub(crate) fn is_sealed(&self, id: PartitionId, life: u64) -> bool {
         let is_it = |standing: &Standing| standing.life() == life && standing.is_sealed();
         self.get(id).is_some_and(|partition| is_it(&partition.standing))
     }
 
-    /// Whether a merge of a partition may begin: none is under way or held off, it is not sealed, and no start needs an
+    /// Whether a flush may start: none is running or blocked, the partition is not sealed, and recovery needs no
     /// earlier partition with its id.
     pub(crate) fn may_be_merged(&self, id: PartitionId) -> bool {
         self.get(id).is_some_and(Partition::may_be_merged) && !self.is_uncut(id)
     }
 
-    /// Marks the partition with this checkpoint as damaged. Its next checkpoints will say so too.
+    /// Marks the partition with this checkpoint as corrupt, in future checkpoints too.
     pub(crate) fn mark_damaged(&mut self, row: &InventoryRow) -> bool {
         let partition = self.map.get_mut(&row.id).filter(|partition| partition.found.missing().is_some());
         partition.is_some_and(|partition| partition.content.mark_damaged(row)) || self.mark_uncut_damaged(row)
     }
 
-    /// Notes that a flip has recorded the partitions of these lives, which are in order.
+    /// Records that a checkpoint includes these incarnations, which must be sorted.
     pub(crate) fn set_listed(&mut self, lives: &[u64]) {
         let map = &mut self.map;
         self.sealed.retain(|id| {
@@ -362,8 +360,8 @@ impl Partitions {
         });
     }
 
-    /// All partitions as the last merges have left them, with the last frame that their content refers to, the lives of
-    /// these partitions, and the dropped partitions left out. The pages of all dropped ones must have been given up.
+    /// Builds the manifest from the last flushes. Also returns the last WAL frame it refers to, the included
+    /// incarnations and the omitted dropped partitions, whose pages must already be released.
     pub(crate) fn inventory(&mut self) -> (Inventory, u64, Vec<u64>, Vec<Gone>) {
         assert!(self.next_unreleased().is_none(), "the pages of dropped partitions are given up first");
         let merged = || self.map.values().filter(|partition| partition.content.checkpoint().is_some());
@@ -382,30 +380,29 @@ impl Partitions {
         (inventory, frame.unwrap_or(0), lives, gone)
     }
 
-    /// A dropped partition whose pages have not been given up yet.
+    /// A dropped partition whose pages are not released yet.
     pub(crate) fn next_unreleased(&self) -> Option<InventoryRow> {
         self.gone.iter().find_map(|gone| gone.unreleased.clone())
     }
 
-    /// Notes that the pages of a dropped partition have been given up.
+    /// Records that a dropped partition's pages are released.
     pub(crate) fn set_released(&mut self, checkpoint: &InventoryRow) {
         let same = |gone: &&mut Gone| gone.unreleased.as_ref() == Some(checkpoint);
         self.gone.iter_mut().find(same).expect("it waits for this").unreleased = None;
     }
 
-    /// The partitions whose merge may make room in memory or in the log, by id.
+    /// The partitions whose flush may free memory or WAL space, by id.
     pub(crate) fn mergeable(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
         self.totals.mergeable.iter().filter_map(|&id| Some((id, self.get(id)?)))
     }
 
-    /// The first partition with a tree behind this one, by id; the first of all if there is none before.
+    /// The next partition with a tree after `last`, by id; the first if `last` is `None`.
     pub(crate) fn tree_after(&self, last: Option<PartitionId>) -> Option<PartitionId> {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
         self.totals.planted.range((from, Bound::Unbounded)).next().copied()
     }
 
-    /// Changes a partition that is here, and adjusts the totals over all partitions. If memory is then too short,
-    /// applied entries kept for others are dropped.
+    /// Modifies an existing partition and updates the totals. Evicts cached applied entries if memory is then short.
     pub(crate) fn counted<T>(
         &mut self,
         id: PartitionId,
@@ -429,7 +426,7 @@ impl Partitions {
         Some(result)
     }
 
-    /// Notes that frames of the log before this one are gone.
+    /// Drops index entries for WAL frames before this one.
     pub(crate) fn forget_trails(&mut self, frame: u64) {
         while self.totals.trails.first().is_some_and(|&(first, _)| first <= frame)
             && let Some((_, id)) = self.totals.trails.pop_first()
@@ -438,8 +435,8 @@ impl Partitions {
         }
     }
 
-    /// The partitions that recovery found, by rising id. Fails if the log lacks records of a partition that has not
-    /// ended. `next_frame` is the next frame of the log.
+    /// The recovered partitions, by ascending id. Fails if a live partition has missing records. `next_frame` is the
+    /// next WAL frame.
     pub(crate) fn recovered(&mut self, next_frame: u64) -> Result<Vec<RecoveredPartition>, &Orphan> {
         let (ids, notes_ns): (Vec<PartitionId>, _) = (self.map.keys().copied().collect(), self.notes_ns);
         for id in ids {

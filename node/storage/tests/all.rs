@@ -1,4 +1,4 @@
-//! All tests of this crate in one program, so that the generic code under test is compiled only once.
+//! All of the crate's tests in one binary, so that the generic code is compiled once.
 
 mod checkpoints;
 mod common;

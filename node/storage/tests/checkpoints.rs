@@ -1,4 +1,4 @@
-//! Checkpoints: when they are due, what they let go of, and what they leave to others.
+//! Checkpoints: when they are due, what they release and what they retain.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -103,10 +103,10 @@ fn a_flip_of_what_a_partition_was_lets_nothing_go_of_what_it_is() {
     runtime.block_on(&disk, engine.append_next(P1, put(1, "k", b"old")).unwrap()).unwrap();
     engine.apply_to(P1, Slot(1));
     runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-    // The merged content waits for the flip, which comes later.
+    // The flushed tree awaits the checkpoint commit, which comes later.
     comes_back(&runtime, &disk, &engine);
     runtime.block_on(&disk, engine.flip()).unwrap();
-    // The creation is only in the log, so the log cannot reuse that segment.
+    // The creation is only in the WAL, which pins that segment.
     for slot in 1..=60 {
         let Ok(durable) = engine.append_next(P2, put(slot, "k", &[2; 3000])) else { break };
         runtime.block_on(&disk, durable).unwrap();

@@ -1,8 +1,8 @@
-//! Cuts, tears or damages a recorded log in every possible way.
+//! Truncates, tears or corrupts a recorded WAL in every possible way.
 //!
-//! A recording is a base (the files before) and the appends of one run, with the times at which each was
-//! submitted and completed. From it the tests rebuild the disk after a power cut at any time, with any part
-//! of the appends that were in flight. They also change any byte of the final disk.
+//! A recording consists of the initial files and one run's appends, with submission and completion times. The tests
+//! rebuild the disk after a power cut at any time, with any part of the in-flight appends, and corrupt each byte of the
+//! final disk.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -40,7 +40,7 @@ struct Recording {
     script: Script,
     /// Entries acknowledged before.
     before: BTreeMap<PartitionId, u64>,
-    /// When the log had gone on in the latest version, if it was told to.
+    /// When the WAL format upgrade completed, if requested.
     adopted: Rc<Cell<u64>>,
 }
 
@@ -146,7 +146,7 @@ fn record(base: Files, script: Script, rounds: &[&[(PartitionId, usize)]], cover
     record_adopting(base, script, rounds, cover, None)
 }
 
-/// The same; in one of the rounds the log is told to go on in the latest version.
+/// The same, upgrading the WAL format in one of the rounds.
 fn record_adopting(
     base: Files,
     script: Script,
@@ -228,8 +228,7 @@ fn first_run(cover: bool) -> Recording {
     record(Files::new(), Script::default(), ROUNDS, cover)
 }
 
-/// A run that follows the torn end of another one: the other's last frame is whole, but the one before it
-/// is lost.
+/// A run that follows a torn one, whose last frame is intact but whose second-to-last is lost.
 fn second_run(cover: bool) -> Recording {
     let first = first_run(false);
     let end = first.end();
@@ -379,17 +378,17 @@ fn every_flipped_byte_around_a_cut_is_reported_if_it_was_acknowledged_and_harmle
     assert!(reported > 80_000 && harmless > 4000, "{reported} reported, {harmless} harmless");
 }
 
-/// The same log with frames that never say what was durable.
+/// The same WAL with no `durable` information in its frames.
 fn without_durable_marks(files: &Files) -> Files {
     with_headers(files, |header| FrameHeader { durable: 0, ..header })
 }
 
-/// The same log, as a program that knows only the earliest version would have written it.
+/// The same WAL in the earliest format version.
 fn of_the_earliest_version(files: &Files) -> Files {
     with_headers(files, |header| FrameHeader { version: LOG_VERSION_MIN, ..header })
 }
 
-/// The same log with changed headers.
+/// The same WAL with changed headers.
 fn with_headers(files: &Files, change: impl Fn(FrameHeader) -> FrameHeader) -> Files {
     let mut files = files.clone();
     let mut previous = 0;
@@ -519,7 +518,7 @@ fn a_frame_that_was_put_over_the_one_it_covers_is_no_end_of_the_log() {
     }
 }
 
-/// Whether a program that knows no later version than the earliest refuses a log: it looks at the first frames of files.
+/// Whether a release that supports only the earliest format rejects this WAL, by each file's first frame.
 fn is_refused_by_the_earliest_program(files: &Files) -> bool {
     let (live, cut) = frames(files);
     let mut all = live.iter().chain(&cut).map(|(_, header)| (header.offset, header.version));

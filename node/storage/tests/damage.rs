@@ -1,4 +1,4 @@
-//! Tests of what damages a partition, who is told, and what makes it whole again.
+//! Tests of corruption detection, notification and repair.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -78,7 +78,7 @@ fn content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it() 
         let pinned = engine.pin(P1).unwrap();
         runtime.block_on(&disk, engine.scrub_once(1 << 20, |_| ()));
         assert!(engine.scrub_counts().bad_pages > 0);
-        // The copy is as of the slot applied here; the log has more.
+        // The snapshot is at the locally applied slot; the log has more.
         let base = engine.position(P1, Slot(ITEMS)).unwrap();
         let end = ITEMS + written_meanwhile;
         (ITEMS + 1..=end).for_each(|slot| append(&runtime, &disk, &engine, slot, 2));
@@ -102,7 +102,7 @@ fn content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it() 
             .collect();
         engine.apply_to(P1, Slot(end));
         assert!(items(&runtime, &disk, &engine, P1) == expected);
-        // It is merged again, and found after a restart.
+        // It is flushed again and survives a restart.
         runtime.block_on(&disk, runtime.sleep(Duration::from_secs(1)));
         runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
         runtime.block_on(&disk, engine.flip()).unwrap();

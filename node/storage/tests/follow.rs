@@ -1,4 +1,4 @@
-//! The log is read once more by somebody who keeps it elsewhere, and stays for that reader as long as it is short.
+//! WAL tailing, and retention for the reader while the WAL is short.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -16,7 +16,7 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 
 const SEGMENT_BYTES: u64 = 32 * 1024;
 
-/// A log of so many segments, a quarter of which may stay for a reader.
+/// A WAL of `segments` segments, a quarter of which may be retained for a reader.
 fn followed(segments: u64) -> EngineConfig {
     let mut config = config();
     config.wal.wal_bytes_max = segments * SEGMENT_BYTES;
@@ -24,7 +24,7 @@ fn followed(segments: u64) -> EngineConfig {
     config
 }
 
-/// What a record says.
+/// A record's contents.
 #[derive(Clone, Debug, PartialEq)]
 struct Said {
     kind: RecordKind,
@@ -57,7 +57,7 @@ impl Said {
     }
 }
 
-/// A log whose records are known, and a reader of it.
+/// A WAL with known records, and its reader.
 struct Known {
     random: Random,
     disk: MemoryDisk,
@@ -67,9 +67,9 @@ struct Known {
     written: Vec<Said>,
     /// How many of them are known to be durable.
     durable: Rc<Cell<usize>>,
-    /// The frame that the reader comes to next, and how many records it has seen by then; unknown after a start.
+    /// The reader's next frame and the number of records before it; unknown after a restart.
     next: (u64, Option<usize>),
-    /// The frame from which it has the log held, and how many records it does not need any more.
+    /// The frame from which it retains the WAL, and the number of records it no longer needs.
     held: (u64, usize),
     lives: u32,
 }
@@ -105,7 +105,7 @@ impl Known {
         self.durable.set(self.written.len());
     }
 
-    /// Appends an entry behind the last one, or in the place of one that is not applied.
+    /// Appends the next entry, or overwrites a pending one.
     fn append(&mut self, id: PartitionId, generation: Generation) {
         let (applied, end) = (self.engine.applied(id).slot.0, self.engine.end(id).slot.0);
         let is_rival = self.random.once_in(4);
@@ -131,7 +131,7 @@ impl Known {
         });
     }
 
-    /// Makes everything applied unnecessary in the log.
+    /// Checkpoints everything applied.
     fn flip(&mut self) {
         for id in [P1, P2].into_iter().filter(|&id| self.engine.generation(id).is_some()) {
             self.engine.apply_to(id, self.engine.end(id).slot);
@@ -146,7 +146,7 @@ impl Known {
             let mut shown = Vec::new();
             let bytes_max = self.random.below(100_000);
             let reading = self.engine.read_log(self.next.0, bytes_max, |_, record| {
-                // Those that stand there once more are written whenever the engine needs it.
+                // The engine may rewrite records at any time.
                 if !record.header.again {
                     shown.push(Said::by(record));
                 }
@@ -222,7 +222,7 @@ fn the_log_is_read_back_as_it_was_written() {
     }
 }
 
-/// Appends puts of 3 KB behind `slot` until one is refused, but not more than `most`; yields the last slot.
+/// Appends up to `most` 3 KB puts after `slot`, until one is rejected; returns the last slot.
 fn fill(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, slot: u64, most: u64) -> u64 {
     for next in slot + 1..=slot + most {
         match engine.append_next(P1, put(next, "k", &[1; 3000])) {
@@ -255,7 +255,7 @@ fn a_reader_that_keeps_up_needs_no_disk() {
     runtime.stop();
 }
 
-/// Makes everything in the log unnecessary for its partition.
+/// Checkpoints the partition, so it needs no WAL records.
 fn write_down(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine) {
     engine.apply_to(P1, engine.end(P1).slot);
     runtime.block_on(disk, engine.checkpoint(P1, b"")).unwrap();
@@ -290,7 +290,7 @@ fn no_write_is_refused_for_a_reader() {
         assert_eq!(fill(&runtime, &disk, &engine, slot, 1), slot + 1, "{:?}", engine.statistics());
         slot += 1;
         engine.apply_to(P1, engine.end(P1).slot);
-        // As the owner of a shard does it: no merge is made before it is due.
+        // As in production, flush only when due.
         if is_due(&engine) {
             write_down(&runtime, &disk, &engine);
         }
@@ -315,7 +315,7 @@ fn on_a_full_disk_the_log_goes_round_in_what_a_reader_has_held() {
 fn behind_a_damaged_frame_the_log_is_read_on() {
     let (runtime, disk, engine) = started_with(followed(64));
     fill(&runtime, &disk, &engine, 0, 40);
-    // In the second segment, behind some of its frames.
+    // In the second segment, after its first few frames.
     disk.rot(FileId::Segment(1), 3 * 4096 + 200, 1);
     let (mut shown, mut breaks, mut from) = (Vec::new(), 0, 0);
     while from != engine.next_frame() {

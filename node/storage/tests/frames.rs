@@ -1,4 +1,4 @@
-//! How appends become frames: which share one, how many are in flight, and how the log idles, fails and ends.
+//! How appends become frames: batching, writes in flight, and WAL idling, failure and shutdown.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -155,7 +155,7 @@ fn entries_that_come_together_do_not_make_the_queue_longer_without_end() {
         let checksum = entry.checksum(P1, G1, engine.end(P1).checksum);
         drop(engine.append(P1, entry, checksum).unwrap());
     };
-    // A frame takes two of them. Behind each pair there is room for one more.
+    // A frame holds two of them. After each pair there is space for one more.
     let entry = |slot| put(slot, "k", &[1; 3500]);
     append(entry(1));
     let mut slot = 2;

@@ -1,4 +1,4 @@
-//! Tables, logs and disks that are full: what they refuse, what they still take, and what makes room.
+//! Full memtables, WALs and disks: what is rejected, what is still admitted, and what frees space.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 fn the_table_budget_counts_what_is_under_way_and_admits_what_frees() {
     let disk = MemoryDisk::automatic();
     let runtime = TestRuntime::new(1);
-    // Three items of 32 bytes for the key, 896 for the image and 76 for their place.
+    // Three items: 32 bytes for the key, 896 for the image and 76 of overhead.
     let max = 3 * 1004;
     let (engine, _) = open(&runtime, &disk, EngineConfig { table_bytes_max: max, ..config() }).unwrap();
     runtime.block_on(&disk, engine.create_partition(P1, G1, b"")).unwrap();
@@ -123,7 +123,7 @@ fn a_log_full_to_its_last_record_goes_round_once_a_flip_lets_it() {
         runtime.block_on(&disk, durable).unwrap();
         round += 1;
     }
-    // The idle log covers its last frame.
+    // The idle WAL covers its last frame.
     runtime.pass(&disk, Duration::from_millis(30));
     engine.apply_to(P1, Slot(slot));
     runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
@@ -132,7 +132,7 @@ fn a_log_full_to_its_last_record_goes_round_once_a_flip_lets_it() {
     runtime.block_on(&disk, engine.append_next(P1, put(slot + 1, "k", &[1; 3000])).unwrap()).unwrap();
 }
 
-/// Appends puts of 3 KB until one is refused; returns the last slot and the refusal.
+/// Appends 3 KB puts until one is rejected; returns the last slot and the error.
 fn fill(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, mut slot: u64) -> (u64, Refused) {
     loop {
         match engine.append_next(P1, put(slot + 1, "k", &[1; 3000])) {

@@ -35,7 +35,7 @@ fn content(random: &mut Random) -> Items {
     (0..count).map(|number| (format!("key {number:06}").into_bytes(), image(random))).collect()
 }
 
-/// Loads the items, letting others run now and then.
+/// Loads the items, yielding occasionally.
 async fn load(engine: TestEngine, items: Items) -> Result<(), LoadError> {
     let mut items = items.into_iter();
     engine
@@ -83,7 +83,7 @@ fn a_crash_while_it_is_loaded_leaves_nothing_and_behind_it_all() {
             assert_eq!(done, None, "what was acknowledged stays");
             runtime.block_on(&disk, load(engine.clone(), items_loaded.clone())).unwrap();
         }
-        // Its log continues behind its base.
+        // Its log continues after its base.
         let next = BASE.slot.0 + 1;
         let written = engine.append_next(P1, put(next, "later", b"x")).unwrap();
         runtime.block_on(&disk, written).unwrap();
@@ -102,7 +102,7 @@ fn a_crash_while_it_is_loaded_leaves_nothing_and_behind_it_all() {
     }
 }
 
-/// Checks that every page is whole and in its place, and that no block is allocated without a use.
+/// Checks that every page is valid and no block has leaked.
 fn check_files(disk: &MemoryDisk) {
     let runtime = TestRuntime::new(3);
     let found = runtime.block_on(disk, inspect(disk.clone(), runtime.clone(), true, |_| ())).unwrap();

@@ -1,4 +1,4 @@
-//! Partitions that keep only their log, and entries that are kept because others need them.
+//! Log replicas, and entries retained for other replicas.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -15,7 +15,7 @@ fn started(config: EngineConfig, kind: MemberKind) -> (TestRuntime, MemoryDisk, 
     (runtime, disk, engine)
 }
 
-/// Appends an entry, which says what was applied before.
+/// Appends an entry that carries the applied slot.
 fn accept(engine: &TestEngine, slot: u64, bytes: usize) {
     let entry = put(slot, &format!("k{slot}"), &vec![7; bytes]);
     drop(engine.append_next(P1, Entry { chosen: engine.applied(P1).slot, ..entry }).unwrap());
@@ -73,7 +73,7 @@ fn logs_that_begin_at_the_same_time_share_a_frame() {
     let frames = engine.statistics().frames - before;
     assert!(frames <= 3, "{frames} frames, with empty ones that cover others");
 
-    // A log that a flip has recorded begins in a frame of its own, and is found all the same.
+    // A checkpointed log replica restarts in a new frame and is still recovered.
     write_down(&runtime, &disk, &engine);
     drop(engine.begin(P1, base, Timestamp(7), b"state").unwrap());
     runtime.block_on(&disk, engine.close()).unwrap();

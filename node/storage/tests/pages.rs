@@ -1,4 +1,4 @@
-//! Tests of the promises that the pages of a shard make, one at a time.
+//! Tests each guarantee of the page file separately.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use evenkeel_host::{

@@ -22,7 +22,8 @@ struct Shard {
 }
 
 impl Shard {
-    /// P1 has a tree, a memtable of several chunks with a tombstone, notes, two pending entries and a later promise.
+    /// P1 has a tree, a memtable of several chunks with a tombstone, entry metadata, two pending entries and a later
+    /// promise.
     fn new() -> Shard {
         let (runtime, disk, engine) = started_with(config());
         let shard = Shard { runtime, disk, engine, recovery: Recovery::default(), due: Vec::new() };

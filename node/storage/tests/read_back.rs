@@ -1,5 +1,4 @@
-//! Reads entries that are no longer in memory back from the log. They must be the chosen ones, never entries that these
-//! replaced.
+//! Reading evicted entries back from the WAL must return the chosen ones, never overwritten ones.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -84,7 +83,7 @@ impl Known {
         }
     }
 
-    /// Makes the applied entries unnecessary in the log.
+    /// Checkpoints the applied entries.
     fn flip(&self) {
         for id in [P1, P2] {
             self.engine.apply_to(P2, self.engine.end(P2).slot);
@@ -100,7 +99,7 @@ impl Known {
         self.engine.apply_to(P1, Slot(self.applied));
     }
 
-    /// Continues to read behind a slot; returns the number of entries read.
+    /// Reads the entries following `after`; returns their number.
     fn read(&self, after: u64) -> Option<usize> {
         let read = self.runtime.block_on(&self.disk, self.engine.read_back(P1, Slot(after), 0))?;
         let before = after.checked_sub(1).map_or(0, |at| self.entries[at as usize].1);
@@ -114,7 +113,7 @@ impl Known {
     }
 }
 
-/// A log of a megabyte.
+/// A 1 MiB WAL.
 fn small() -> EngineConfig {
     let mut config = config();
     config.wal.wal_bytes_max = 32 * config.wal.segment_bytes;

@@ -16,7 +16,7 @@ fn accepted(round: u64, chosen: u64, entry: Entry) -> Entry {
     Entry { ballot: ballot(round), chosen: Slot(chosen), ..entry }
 }
 
-/// Appends an entry behind the one in the slot before.
+/// Appends an entry chained to the previous slot's.
 fn accept(engine: &TestEngine, entry: Entry) {
     let before = engine.position(P1, Slot(entry.slot.0 - 1)).unwrap();
     let checksum = entry.checksum(P1, G1, before.checksum);
@@ -61,8 +61,7 @@ fn a_promise_in_the_frame_in_which_a_merge_began_outlives_two_starts() {
     accept(&engine, accepted(1, 0, put(1, "k", b"v")));
     engine.apply_to(P1, Slot(1));
     runtime.pass(&disk, Duration::from_secs(1));
-    // A frame is open when the merge begins, and the state that the merge will record does not include the
-    // promise.
+    // A frame is open when the flush starts, and the flushed state does not include the promise.
     drop(engine.append_next(P2, put(1, "k", b"v")).unwrap());
     engine.mark(P1, b"at 1").unwrap();
     drop(engine.promise(P1, ballot(5)).unwrap());
@@ -71,7 +70,7 @@ fn a_promise_in_the_frame_in_which_a_merge_began_outlives_two_starts() {
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!(found.promised, ballot(5));
 
-    // The log releases what nobody needs.
+    // The WAL releases unneeded segments.
     engine.apply_to(P2, Slot(1));
     runtime.block_on(&disk, engine.checkpoint(P2, b"at 1")).unwrap();
     runtime.block_on(&disk, engine.flip()).unwrap();
@@ -116,7 +115,7 @@ fn notes_come_back_for_a_while_and_the_last_lasting_one_of_each_kind_for_ever() 
     assert_eq!(&found.pending[0].0.note[..], b"note 5");
 }
 
-/// Content with these keys, in pages, and the owner's state for it.
+/// A prepared snapshot with these keys and the caller's state.
 fn prepared(
     runtime: &TestRuntime,
     disk: &MemoryDisk,
@@ -205,7 +204,7 @@ fn an_install_waits_for_a_merge_and_lets_none_begin_before_its_owner_knows() {
     let ready = runtime.block_on(&disk, preparing).unwrap();
     let base = Position { slot: Slot(9), checksum: 99 };
     let installed = ready.install(base, Timestamp(7)).unwrap();
-    // A flip that began earlier records the earlier content.
+    // A commit that started earlier records the old data.
     runtime.block_on(&disk, installed.until_durable()).unwrap();
     let refused = runtime.block_on(&disk, engine.checkpoint(P1, b"old"));
     assert_eq!(refused, Err(CheckpointError::UnderWay { id: P1 }));
@@ -350,7 +349,7 @@ fn a_checkpoint_knows_the_ballot_that_was_promised_by_accepting_an_entry() {
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"meta")).unwrap();
     accept(&engine, accepted(2, 0, put(1, "k1", b"one")));
     engine.apply_to(P1, Slot(1));
-    // The log continues until it no longer needs the entry.
+    // Write until the WAL no longer needs the entry.
     for slot in 1..=20 {
         drop(engine.append_next(P2, put(slot, "filler", &[7; 4096])).unwrap());
         runtime.pass(&disk, Duration::from_millis(1));
@@ -366,10 +365,10 @@ fn a_checkpoint_knows_the_ballot_that_was_promised_by_accepting_an_entry() {
     assert_eq!((found.applied.slot, found.promised), (Slot(1), ballot(2)));
 }
 
-/// A log with the earlier life of a partition, its end, and the beginning of the present life.
+/// A WAL with a partition's earlier incarnation, its drop, and the start of the current one.
 fn come_back(applied: u64, more: u64) -> (TestRuntime, MemoryDisk, TestEngine) {
     let (runtime, disk, engine) = started_with(config());
-    // Keeps the log from its beginning on.
+    // Pins the WAL from its start.
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"other")).unwrap();
     for slot in 1..=4 {
         accept(&engine, accepted(1, slot - 1, put(slot, &format!("former{slot}"), b"v")));
@@ -407,7 +406,7 @@ fn a_partition_that_comes_back_in_its_generation_has_nothing_of_its_former_life(
 #[test]
 fn what_was_written_behind_installed_content_goes_with_its_partition() {
     let (runtime, disk, engine) = started_with(config());
-    // Keeps the log from its beginning on.
+    // Pins the WAL from its start.
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"other")).unwrap();
     accept(&engine, accepted(1, 0, put(1, "k1", b"old")));
     let base = Position { slot: Slot(9), checksum: 99 };

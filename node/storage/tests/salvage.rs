@@ -1,7 +1,7 @@
-//! A log that lacks acknowledged frames: whatever is left continues, and nothing is lost in silence.
+//! Salvage of a WAL that lost acknowledged frames: what remains is usable, and no loss is silent.
 //!
-//! The tests write a log with one record per frame, so that the partition of each frame is known. Then each
-//! frame is damaged in turn, in several ways, and every partition must be whole or be reported as damaged.
+//! The tests write one record per frame, so each frame's partition is known, then corrupt each frame in several ways.
+//! Every partition must be intact or reported as corrupt.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -22,20 +22,20 @@ use std::{
 
 /// Receives writes throughout the log.
 const BUSY: PartitionId = P1;
-/// Receives writes only at first, and has been recorded by a flip since.
+/// Written only at first, and checkpointed since.
 const FLIPPED: PartitionId = P2;
 /// Receives writes only at first.
 const IDLE: PartitionId = PartitionId(9);
 /// Created late.
 const LATE: PartitionId = PartitionId(10);
 
-/// Places of a partition's records.
+/// The frames of a partition's records.
 #[derive(Clone, Default)]
 struct Written {
     created: u64,
     /// By slot, from 1.
     entries: Vec<u64>,
-    /// The newest frame when a flip recorded the partition.
+    /// The newest frame at the partition's checkpoint.
     flipped: u64,
 }
 
@@ -66,7 +66,7 @@ impl World {
         }
         world.flip(FLIPPED);
         (0..12).for_each(|_| world.append(BUSY));
-        // An idle log covers its last frame with an empty one.
+        // An idle WAL covers its last frame with an empty one.
         world.runtime.pass(&world.disk, Duration::from_millis(12));
         world.create(LATE);
         (0..3).for_each(|_| world.append(LATE));
@@ -104,7 +104,7 @@ impl World {
         self.written.get_mut(&id).unwrap().flipped = frame;
     }
 
-    /// The frames of the log that are needed, with their places.
+    /// The live WAL frames and their locations.
     fn frames(&self) -> Vec<(FileId, FrameHeader)> {
         let mut frames = Vec::new();
         for file in self.disk.file_ids().into_iter().filter(|file| matches!(file, FileId::Segment(_))) {
@@ -149,7 +149,7 @@ fn damaged(recovery: &Recovery) -> BTreeMap<PartitionId, Missing> {
     recovery.partitions.iter().filter_map(|found| Some((found.id, found.missing?))).collect()
 }
 
-/// Opens a damaged log twice; the result must match what the world says.
+/// Opens a corrupt WAL twice; both results must match the model.
 fn check(world: &World, disk: &MemoryDisk, lost: &FrameHeader) {
     let strict = open(&TestRuntime::new(2), disk, config());
     assert!(matches!(strict, Err(OpenError::Corrupt { .. })), "frame {}", lost.sequence);
@@ -194,7 +194,7 @@ fn a_lost_frame_damages_those_whose_log_does_not_reach_over_it_and_no_others() {
     let (mut with_records, mut without) = (0, 0);
     // No frame covers the last one.
     for (file, header) in frames.iter().filter(|(_, header)| header.sequence < last) {
-        // In header fields that say nothing of records, in the first record or zeros, and at the end.
+        // In header fields unrelated to records, in the first record or padding, and at the end.
         for at in [57, 140, u64::from(header.frame_bytes) - 1] {
             check(&world, &world.with_damage(*file, u64::from(header.offset) + at), header);
         }
@@ -230,7 +230,7 @@ fn a_damaged_partition_stays_so_when_the_log_shows_no_gap_any_more_until_it_is_m
     let (file, header) = world.frames().into_iter().find(|(_, header)| header.sequence == busy).unwrap();
     let mut disk = world.with_damage(file, u64::from(header.offset) + 200);
     let ids = [BUSY, FLIPPED, IDLE];
-    // After merges and flips the log no longer needs the part with the gap.
+    // After checkpoints, the segments with the gap are no longer needed.
     let runtime = TestRuntime::new(2);
     let (engine, _) = salvage(&runtime, &disk);
     for id in [BUSY, FLIPPED, IDLE, LATE] {

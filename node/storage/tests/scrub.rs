@@ -30,7 +30,7 @@ fn key(number: u64) -> String {
 }
 
 impl World {
-    /// A partition with a tree of many leaves, and one that is only in the log.
+    /// A partition with a tree of many leaves, and one that is only in the WAL.
     fn new() -> World {
         let disk = MemoryDisk::automatic();
         let runtime = TestRuntime::new(1);
@@ -73,7 +73,7 @@ impl World {
         told
     }
 
-    /// Places of the leaves, and their keys.
+    /// The leaves' locations and keys.
     fn leaves(&self) -> Vec<(u64, BTreeSet<String>)> {
         let content = self.disk.content(FileId::Pages);
         let is_page = |block: &&[u8]| block[..4] == PAGE_MAGIC.to_le_bytes() && block[6] == 1;
@@ -86,7 +86,7 @@ impl World {
         blocks.map(|(at, block)| (at as u64, keys(LeafView::open(block).unwrap().1))).collect()
     }
 
-    /// The frames of the log, with their places. From each file only those of its present use.
+    /// The WAL frames and their locations, excluding stale ones in recycled files.
     fn frames(&self) -> Vec<(FileId, u64, FrameHeader)> {
         let mut frames = Vec::new();
         for file in self.disk.file_ids() {
@@ -254,7 +254,7 @@ fn a_merge_that_meets_a_bad_page_fails_alone_and_loses_nothing() {
     assert_eq!(world.run(world.engine.flip()), Ok(()));
     assert_eq!((world.get(P1, &changed), world.get(P1, &other)), (Ok(true), Ok(true)));
     assert!(world.get(P1, &touched).is_err());
-    // Content that could not be merged is still in the log.
+    // Data that could not be flushed is still in the WAL.
     let world = world.reopened();
     world.engine.apply_to(P1, Slot(ITEMS + 2));
     assert_eq!((world.get(P1, &changed), world.get(P1, &other)), (Ok(true), Ok(true)));

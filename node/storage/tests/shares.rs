@@ -1,4 +1,4 @@
-//! At the limits, partitions that use more than their share are refused first.
+//! At the limits, partitions that exceed their share are rejected first.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -19,7 +19,7 @@ struct World {
     disk: MemoryDisk,
     runtime: TestRuntime,
     engine: TestEngine,
-    /// Entries, and bytes of the table.
+    /// Entries and memtable bytes.
     partitions: BTreeMap<PartitionId, (u64, u64)>,
 }
 
@@ -34,7 +34,7 @@ impl World {
         World { disk, runtime, engine, partitions: ids.map(|id| (id, (0, 0))).collect() }
     }
 
-    /// Writes a new item of `bytes`; returns the memory that it takes in the table.
+    /// Writes a new item of `bytes`; returns its memtable memory.
     fn write(&mut self, id: PartitionId, bytes: usize) -> Result<u64, Refused> {
         let (entries, used) = self.partitions.get_mut(&id).unwrap();
         let slot = *entries + 1;

@@ -1,9 +1,8 @@
-//! The pages of a shard on a disk that fails, against a model of what every flip refers to.
+//! Checks the page file on a faulty disk against a model of each checkpoint.
 //!
-//! Merges of several partitions, a flipper and pinned readers run at the same time. At any step the power
-//! goes or the process is killed. Everything that a durable flip refers to must be readable, and everything
-//! that a pin keeps must stay. After reopening, no blocks may be in use that the inventory does not refer
-//! to.
+//! Flushes of several partitions, checkpoint commits and pinned readers run concurrently, with a power cut or kill at
+//! any step. Pages of durable checkpoints must be readable, pinned pages must survive, and after a reopen every used
+//! block must be referenced by the manifest.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::common::mutant::{Mutant, Mutation};
@@ -102,7 +101,7 @@ struct Tally {
 struct Model {
     /// The trees that readers see.
     current: Trees,
-    /// The trees that each flip begun so far refers to.
+    /// The trees of each checkpoint started so far.
     flips: BTreeMap<u64, Trees>,
     durable: u64,
     finished: Vec<Finished<Mutant, TestRuntime>>,
@@ -184,7 +183,7 @@ impl World {
         let finished = batch.finish().await?;
         let model = &mut *self.model.borrow_mut();
         model.tally.blocks_written += leaves.len() as u64;
-        // The root is replaced before the flip that makes it durable begins.
+        // The root is replaced before its checkpoint commit starts.
         model.current.insert(partition, Tree { root, leaves });
         model.finished.push(finished);
         Ok(())
@@ -208,7 +207,7 @@ impl World {
                     assert!(finished.is_empty());
                 }
                 Err(SpaceError::Full { .. }) => {
-                    // No flip was begun: the batches wait for the next attempt.
+                    // No commit started: the batches wait for the next attempt.
                     let mut model = self.model.borrow_mut();
                     model.tally.full += 1;
                     finished.append(&mut model.finished);
@@ -291,8 +290,8 @@ fn inventory(trees: &Trees) -> Inventory {
     Inventory { partitions: trees.iter().map(partition).collect(), ..Inventory::default() }
 }
 
-/// Opens the pages and checks everything found against the flips of the model. Returns the world to
-/// continue with, if the pages can be opened.
+/// Reopens the page file and checks it against the model's checkpoints. Returns the world to continue with, if it
+/// opens.
 fn reopen(
     disk: &MemoryDisk,
     seed: u64,
@@ -347,7 +346,7 @@ fn reopen(
     Ok(world)
 }
 
-/// Runs one life after another on one disk, until `crashes` of them have ended in a crash.
+/// Runs successive incarnations on one disk until `crashes` have crashed.
 fn run(seed: u64, faults: Faults, crashes: u64, rules: Rules) -> (Tally, FaultCounts) {
     let mut disk = MemoryDisk::faulty(faults);
     let mut random = Random::new(seed ^ 0x5EED);
@@ -420,7 +419,7 @@ impl AddAssign for Tally {
     }
 }
 
-/// Gives up everything and checks that all blocks are free again.
+/// Releases everything and checks that all blocks are free.
 fn release_all(world: &World, disk: &MemoryDisk) {
     let trees = world.model.borrow().current.clone();
     let pages = &world.pages;
@@ -506,7 +505,7 @@ fn no_damage_is_ever_returned_as_data() {
 /// Number of seeds until the first test above fails under `rules`.
 fn seeds_until_noticed(rules: Rules) -> u64 {
     let fails = |seed: &u64| {
-        // Whole old and new copies always leave two equal ones; torn copies do not.
+        // Intact old and new copies always leave a matching pair; torn copies do not.
         let faults = Faults { torn_sector_ppm: CERTAIN_PPM / 2, ..Faults::crashes_only(*seed) };
         let run = || run(*seed, faults, 5, rules);
         std::panic::catch_unwind(run).is_err()

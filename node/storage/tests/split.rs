@@ -24,7 +24,7 @@ use std::{
 
 const ITEMS_PER_ENTRY: usize = 25;
 
-/// The left child of the first split. Its id is the greater one: parts come in the order of keys.
+/// The left child of the first split. It has the higher id, to check that children are ordered by key.
 const LEFT: PartitionId = PartitionId(21);
 const RIGHT: PartitionId = PartitionId(20);
 /// The children of the right one.
@@ -40,7 +40,7 @@ struct World {
     disk: MemoryDisk,
     runtime: TestRuntime,
     engine: TestEngine,
-    /// What there is after each record, from the last start on.
+    /// The state after each record since the last restart.
     states: Vec<State>,
     /// The last of these that is acknowledged.
     acknowledged: Rc<Cell<usize>>,
@@ -48,7 +48,7 @@ struct World {
     steps_left: u64,
 }
 
-/// Nobody is refused.
+/// Large enough that no write is rejected.
 fn roomy() -> EngineConfig {
     let mut config = config();
     config.wal.wal_bytes_max = 1024 * config.wal.segment_bytes;
@@ -64,7 +64,7 @@ fn meta(id: PartitionId) -> Vec<u8> {
     format!("partition {id}").into_bytes()
 }
 
-/// What the owner knows of a partition.
+/// The caller's state for a partition.
 fn knows(id: PartitionId) -> Rc<[u8]> {
     Rc::from(format!("{id} knows").as_bytes())
 }
@@ -87,7 +87,7 @@ impl World {
         self.states.last().unwrap()
     }
 
-    /// Notes what a record has made of the last state.
+    /// Records the state after a record.
     fn learn(&mut self, state: State, durable: Durable) {
         self.states.push(state);
         let (index, acknowledged) = (self.states.len() - 1, Rc::clone(&self.acknowledged));
@@ -172,7 +172,7 @@ impl World {
         self.flip()
     }
 
-    /// Cuts all that a split has left whole, as an owner does.
+    /// Runs all pending physical splits, as the partition layer does.
     fn cut_all(&mut self) -> Option<()> {
         while let Some(Uncut { parent, parts }) = self.engine.uncut().into_iter().next() {
             let states: Vec<_> = parts.into_iter().map(knows).collect();
@@ -212,7 +212,7 @@ impl World {
         recovery
     }
 
-    /// Looks at the files: every page is whole and in its place, and no block is allocated without a use.
+    /// Inspects the files: every page is valid and no block has leaked.
     fn inspect(&self) -> Inspection {
         self.run(self.engine.close()).unwrap();
         let disk = self.disk.power_off();
@@ -225,13 +225,13 @@ impl World {
         found
     }
 
-    /// The partitions in the inventory.
+    /// The partitions in the manifest.
     fn listed(&self) -> Vec<PartitionId> {
         self.inspect().inventory.iter().map(|(row, _)| row.id).collect()
     }
 }
 
-/// Writes, splits, goes on in the halves, splits one of them, and cuts. `None` if the power is cut on the way.
+/// Writes, splits, writes to the children, splits one of them, then splits physically. `None` on a power cut.
 fn play(world: &mut World) -> Option<()> {
     world.write(P1, 0..90, 1);
     world.checkpoint(P1)?;
@@ -260,7 +260,7 @@ fn a_power_cut_at_any_step_leaves_the_parent_or_both_children() {
         let recovery = world.cut_power();
         let ids = recovery.partitions.iter().map(|found| found.id).collect();
         *seen.entry((ids, world.engine.uncut().len())).or_default() += 1;
-        // It goes on from there: what was not split is split now, and all that is whole is cut.
+        // Resume: finish the remaining logical and physical splits.
         world.steps_left = u64::MAX;
         for (id, at, children) in [(P1, 70, [LEFT, RIGHT]), (RIGHT, 100, [NEAR, FAR])] {
             if world.state().contains_key(&id) {
@@ -331,7 +331,7 @@ fn a_cut_copies_one_way_down_the_tree_and_the_leaves_that_change() {
     world.split(P1, 700, [LEFT, RIGHT]);
     let before = world.engine.pages().write_counts().pages;
     world.cut_all().unwrap();
-    // Two of the pages are what the owner knows.
+    // Two of the pages hold caller state.
     let written = world.engine.pages().write_counts().pages - before - 2;
     let leaves: Vec<_> = world.inspect().inventory.iter().map(|(_, walked)| walked.leaves).collect();
     assert!(leaves.iter().all(|leaves| *leaves > 20), "{leaves:?}");
@@ -451,7 +451,7 @@ fn what_is_split_while_it_is_cut_out_shares_the_pages_that_it_gets() {
         world.write(LAST, 120..125, 5);
         let mut expected = Uncut { parent: RIGHT, parts: vec![NEAR, P2, LAST] };
         if is_dropped {
-            // The cut is in vain, and all have to be cut again.
+            // This aborts the physical split, which must be redone for all children.
             world.run(world.engine.drop_partition(LEFT, G2)).unwrap();
             let mut state = world.state().clone();
             state.remove(&LEFT);
@@ -504,7 +504,7 @@ fn an_owner_hears_of_what_is_to_be_cut() {
     assert_eq!(world.listed(), [RIGHT, LEFT]);
 }
 
-/// An entry with a note; the first byte of one that lasts is its kind. All entries before it are chosen.
+/// An entry with metadata, whose first byte is its kind if it is lasting. All earlier entries are chosen.
 fn noted(slot: u64, note: &str, lasting: bool) -> Entry {
     let note = note.as_bytes().into();
     Entry { note, lasting, has_kind: lasting, chosen: Slot(slot - 1), ..put(slot, "key", b"image") }
@@ -571,7 +571,7 @@ fn a_damaged_page_damages_all_who_share_it() {
     assert!(engine.uncut().is_empty(), "it is tried again after a while");
 }
 
-/// Checks that the middle of a partition leaves as much on one side as on the other, but for an item.
+/// Checks that a partition's midpoint balances both sides to within one item.
 fn check_middle(world: &World, id: PartitionId) {
     let middle = world.run(world.engine.middle(id)).unwrap().unwrap();
     let bytes = |(_, image): (&Vec<u8>, &Vec<u8>)| stored_item_bytes(image);

@@ -1,4 +1,4 @@
-//! A replica that goes on with the copy of another one: content and log stay, promises and unapplied entries do not.
+//! Replica takeover keeps data and log, but discards promises and pending entries.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -16,7 +16,7 @@ fn accept(engine: &TestEngine, slot: u64, ballot: Ballot, image: &[u8]) {
     drop(engine.append_next(P1, entry).unwrap());
 }
 
-/// A copy with four entries, of which three are applied, and a promise.
+/// A replica with four entries, three of them applied, and a promise.
 fn left() -> (TestRuntime, MemoryDisk, TestEngine) {
     let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
     let (engine, _) = open(&runtime, &disk, config()).unwrap();
@@ -45,7 +45,7 @@ fn what_is_applied_stays_and_what_was_promised_is_void() {
     assert_eq!((found.applied.slot, found.last_slot), (Slot(3), Slot(3)));
     assert_eq!(keys(&runtime, &disk, &engine), ["k1", "k2", "k3"]);
 
-    // The log goes on, also behind a checkpoint.
+    // The log continues, also after a checkpoint.
     accept(&engine, 4, PRESENT, b"other");
     engine.apply_to(P1, Slot(4));
     runtime.block_on(&disk, engine.checkpoint(P1, b"state")).unwrap();

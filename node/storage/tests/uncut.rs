@@ -1,4 +1,4 @@
-//! What a flip may say while partitions that were split are still whole on disk: a start must come to the same parts.
+//! Checkpoints taken before a physical split: recovery must recreate the same children.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -23,7 +23,7 @@ struct Shard {
     disk: MemoryDisk,
     runtime: TestRuntime,
     engine: TestEngine,
-    /// How many there were before on this disk.
+    /// Earlier starts on this disk.
     starts: u64,
 }
 
@@ -67,7 +67,7 @@ impl Shard {
         self.run(self.engine.split(id, key.as_bytes(), children).unwrap()).unwrap();
     }
 
-    /// Cuts the only partition that was split.
+    /// Physically splits the only parent.
     fn cut(&self) -> impl Future<Output = Result<(), CheckpointError>> + use<> {
         let [Uncut { parent, parts }] = &self.engine.uncut()[..] else { panic!("there is one") };
         let states = vec![Rc::default(); parts.len()];
@@ -91,7 +91,7 @@ fn expected<const N: usize>(keys: [(PartitionId, &str); N]) -> BTreeMap<Partitio
     keys.map(|(id, keys)| (id, keys.to_owned())).into()
 }
 
-/// A partition without records in the log.
+/// A partition without WAL records.
 fn loaded() -> NewPartition<'static> {
     NewPartition {
         id: P1,
@@ -109,7 +109,7 @@ fn who_comes_back_does_not_hide_what_it_was_split_into() {
     let shard = Shard::new(MemoryDisk::automatic());
     shard.create(P1, G1, "abcdef");
     shard.split(P1, "c", [LEFT, RIGHT]);
-    // One of the parts has the id of the first parent.
+    // One child reuses the first parent's id.
     shard.split(RIGHT, "e", [NEAR, P1]);
     let load = shard.engine.load(NewPartition { id: RIGHT, ..loaded() }, async || None);
     assert_eq!(shard.run(load), Err(LoadError::Exists { id: RIGHT }));
@@ -142,7 +142,7 @@ fn a_half_is_left_out_only_once_its_end_is_durable() {
         let shard = Shard::new(MemoryDisk::held());
         shard.create(P1, G1, "abcdef");
         shard.split(P1, "c", [LEFT, RIGHT]);
-        // Because of this entry, the row of the right half speaks only of frames that are durable.
+        // Because of this entry, the right child's row refers only to durable frames.
         shard.write(RIGHT, "g");
         let dropped = shard.engine.drop_partition(LEFT, G2);
         let is_cut = Rc::new(Cell::new(false));
@@ -172,13 +172,13 @@ fn a_half_that_is_lost_is_missed() {
     let shard = Shard::new(MemoryDisk::automatic());
     let mut items = "abcdef".bytes().map(|key| (Rc::from([key]), Rc::from([7; 9])));
     shard.run(shard.engine.load(loaded(), async || items.next())).unwrap();
-    // It keeps the log from here on.
+    // It pins the WAL from here on.
     shard.create(P2, G1, "x");
     shard.split(P1, "c", [LEFT, RIGHT]);
     shard.run(shard.cut()).unwrap();
     let (shard, other) = (shard.restarted(), shard.restarted());
     assert_eq!(shard.keys(), expected([(LEFT, "ab"), (RIGHT, "cdef"), (P2, "x")]));
-    // This page file lacks the left half, and only the other log says that it has ended.
+    // This page file lacks the left child, and only the other WAL has its drop record.
     other.run(other.engine.drop_partition(LEFT, G2)).unwrap();
     other.run(other.engine.flip()).unwrap();
     assert_eq!(other.restarted().keys(), expected([(RIGHT, "cdef"), (P2, "x")]));

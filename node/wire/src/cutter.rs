@@ -1,8 +1,7 @@
-//! Cuts the bytes of one stream into frames.
+//! Splits a byte stream into frames.
 //!
-//! A frame that lies in one chunk is handed on as a slice of it, without a copy. One that arrives in pieces is put
-//! together in memory that grows as they arrive, so a header that announces a large frame costs nothing until the bytes
-//! come.
+//! A frame within one chunk is returned as a zero-copy slice. One that spans chunks is assembled in a buffer that grows
+//! as they arrive, so a header that announces a large frame cannot force a large allocation.
 
 use crate::frame::{BODY_BYTES_MAX, FrameError, HEADER_BYTES, parse_header};
 use bytes::{Bytes, BytesMut};

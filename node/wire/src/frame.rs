@@ -1,28 +1,28 @@
-//! The frame that every message travels in, on a stream or as a datagram.
+//! The frame around every message, on a stream or as a datagram.
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
 //! | 0 | 4 | magic, `EVKQ` |
 //! | 4 | 2 | protocol version |
-//! | 6 | 2 | kind of message |
-//! | 8 | 8 | request id, chosen by the asker, unique on its stream |
-//! | 16 | 8 | time left for the request in microseconds; 0 = none given |
-//! | 24 | 4 | bytes of the body |
+//! | 6 | 2 | message kind |
+//! | 8 | 8 | request id, chosen by the caller, unique on its stream |
+//! | 16 | 8 | remaining timeout in microseconds; 0 = none |
+//! | 24 | 4 | body length |
 //! | 28 | 4 | flags, 0 |
-//! | 32 | 8 | xxh3-64 over the header, this field as zero, seeding that over the body |
+//! | 32 | 8 | xxh3-64 of the body, seeded with that of the header with this field zero |
 //! | 40 | 8 | reserved, 0 |
 //! | 48 | … | body: an rkyv archive, its root at the end |
 //!
-//! All integers are little-endian. Time left is a span, not an instant: clocks of two machines differ. No part of a
-//! body is read before its checksum has been verified.
+//! All integers are little-endian. The timeout is a duration, not a deadline, because clocks differ between machines.
+//! No part of a body is read before its checksum is verified.
 //!
-//! The two sides of a connection greet each other in frames of [`GREETING_VERSION`], whose bytes never change, and
-//! settle on the highest version that both speak. So programs of any two versions can tell each other what is wrong.
-//! Links between the cores of nodes have [a version of their own](LINKS), which clients never see.
+//! The handshake uses frames of [`GREETING_VERSION`], whose format never changes, and negotiates the highest common
+//! version. So any two releases can report a mismatch to each other. Links between cores have [a version of their
+//! own](LINKS), which clients never see.
 //!
-//! Whoever sends a frame does not ask which version the receiver prefers: each program writes the one version that the
-//! release before it and the release after it read too ([`Spoken`]). `docs/internals/versions.md` says how a format is
-//! changed under these rules.
+//! Senders do not adapt the frame version to the receiver: each release writes one version that the previous and the
+//! next release also read ([`Spoken`]). `docs/internals/versions.md` describes how to change a format under these
+//! rules.
 
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
@@ -33,33 +33,32 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 pub const HEADER_BYTES: usize = 48;
 /// Largest body: a page of items at DynamoDB's page limit, in its worst archive, with keys.
 pub const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The versions of requests and answers.
+/// The versions of requests and responses.
 pub const REQUESTS: Spoken = Spoken { lowest: 2, highest: 4, written: 2 };
 /// The highest protocol version that this program speaks.
 pub const PROTOCOL_VERSION: u16 = REQUESTS.highest;
 /// The lowest protocol version that this program speaks.
 pub const PROTOCOL_VERSION_MIN: u16 = REQUESTS.lowest;
-/// From this version of requests on, the answer to a write tells the sizes of the items before and after, if they are
-/// at hand and nothing more was asked for: as [outlines](evenkeel_model::item::outline), where the items would stand.
-/// Units are charged by them. An item that is not there has an outline of 0 bytes. Programs that speak only earlier
-/// versions would take an outline for an item.
+/// From this request version on, a write's response carries the old and new item sizes, if known and nothing more was
+/// requested, as [outlines](evenkeel_model::item::outline) in place of the items. They determine the charge. A missing
+/// item has size 0. Earlier versions would mistake an outline for an item.
 pub const SIZES_TOLD_FROM: u16 = 3;
-/// From this version of requests on, a node answers a request that another member has to answer with that one's
-/// [whereabouts](crate::message::Whereabouts), if it knows them, in place of a [redirect](crate::message::Redirect).
+/// From this request version on, a node that cannot serve a request returns the owner's route (`Whereabouts`), if
+/// known, instead of a [redirect](crate::message::Redirect).
 pub const OWNERS_TOLD_FROM: u16 = 4;
-/// The version of the greeting frames, in which two programs agree on a version. It never changes.
+/// The version of handshake frames. It never changes.
 pub const GREETING_VERSION: u16 = 1;
 /// The versions of frames between the cores of nodes.
 pub const LINKS: Spoken = Spoken { lowest: 3, highest: 3, written: 3 };
 
-/// What the release before this one speaks: its [`REQUESTS`] and [`LINKS`]. Nodes of both must work together while a
-/// cluster is upgraded. Before the first release, it is what this one speaks.
+/// The previous release's [`REQUESTS`] and [`LINKS`]. Both releases must interoperate during an upgrade. Before the
+/// first release, these equal the current values.
 const FORMER: [Spoken; 2] =
     [Spoken { lowest: 2, highest: 2, written: 2 }, Spoken { lowest: 3, highest: 3, written: 3 }];
 
-/// The kinds of greeting frames: hello, welcome and refusal.
+/// The handshake frame kinds: hello, welcome and refusal.
 const GREETINGS: [u16; 3] = [0x0001, 0x8001, 0xFFFF];
-/// The kinds of frames between cores, without the bit that marks answers.
+/// The kinds of frames between cores, without the response bit.
 const LINK_KINDS: RangeInclusive<u16> = 0x0040..=0x004F;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"EVKQ");
@@ -99,12 +98,12 @@ impl From<&ArchivedSpoken> for Spoken {
     }
 }
 
-/// What a frame says about its body.
+/// A parsed frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
     /// Kind of message; see [`crate::Kind`].
     pub kind: u16,
-    /// Chosen by the asker; the answer carries it back.
+    /// Chosen by the caller and echoed in the response.
     pub request_id: u64,
     /// Time left for the request in microseconds; 0 if none was given.
     pub timeout_us: u64,
@@ -157,7 +156,7 @@ pub enum FrameError {
     /// A reserved field that is not zero.
     #[error("frame with reserved bits set; the sender speaks a later version")]
     Reserved,
-    /// Bits changed on the way.
+    /// The frame was corrupted in transit.
     #[error("frame checksum is {found:#018x}, expected {expected:#018x}")]
     Checksum {
         /// The checksum in the header.
@@ -251,7 +250,7 @@ pub fn parse_header(bytes: &[u8; HEADER_BYTES]) -> Result<FrameHeader, FrameErro
 /// See [`FrameError`].
 ///
 /// # Panics
-/// If `bytes` is not exactly the header and the body it announces; whoever cut the stream into frames must ensure this.
+/// If `bytes` is not exactly the header and the body it announces; the caller must ensure this.
 pub fn open(bytes: Bytes) -> Result<Frame, FrameError> {
     let head: &[u8; HEADER_BYTES] = bytes[..HEADER_BYTES].try_into().expect("as many bytes as a header has");
     let header = parse_header(head)?;
@@ -264,8 +263,7 @@ pub fn open(bytes: Bytes) -> Result<Frame, FrameError> {
     Ok(Frame { header, body })
 }
 
-/// Opens a frame that arrived by itself, as a datagram. Its length is checked too, because nobody has cut it from a
-/// stream.
+/// Verifies a frame that arrived as a datagram. Also checks its length, which stream framing otherwise guarantees.
 ///
 /// # Errors
 /// See [`FrameError`].

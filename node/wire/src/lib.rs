@@ -1,11 +1,10 @@
-//! The vocabulary that processes share: every kind of message between client, router and node.
+//! The wire protocol: all messages between clients, routers and nodes.
 //!
-//! A message is an rkyv archive ([`message`]) in a checked [`frame`]. Requests and answers are told
-//! apart by [`Kind`]; an answer that refuses is a [`Refusal`], whatever was asked. Bytes from outside
-//! are validated before they are read, and read in place. What groups say among themselves holds values
-//! of consensus; nodes define those messages ([`kinds`]), and frame them like all others.
+//! A message is an rkyv archive ([`message`]) in a checksummed [`frame`]. [`Kind`] identifies requests and responses;
+//! any request may get a [`Refusal`]. Untrusted bytes are validated, then read in place. Replication messages contain
+//! consensus types, so the node defines them ([`kinds`]), with the same framing.
 //!
-//! This crate knows nothing of sockets: who sends what, and when, is decided elsewhere.
+//! This crate knows nothing of sockets, or of when messages are sent.
 
 #[macro_use]
 mod numbered;

@@ -43,7 +43,7 @@ pub use transactions::*;
 pub use versions::*;
 
 numbered! {
-    /// What a frame holds. Answers have the highest bit set.
+    /// A frame's message kind. Responses have the highest bit set.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
     pub enum Kind {
         /// [`Hello`], the first frame of a connection's first stream.
@@ -108,22 +108,22 @@ numbered! {
         PassLead = 0x0032,
         /// [`SplitPartition`].
         SplitPartition = 0x0033,
-        /// A core opens a link to another one. This and what goes over the link is defined by `node/server`, because it
-        /// holds values of consensus.
+        /// Opens a link between two cores. `node/server` defines this and all link messages, because they contain
+        /// consensus types.
         Join = 0x0040,
-        /// Support between two cores.
+        /// The support heartbeat between two cores.
         CoreSupport = 0x0041,
-        /// What one member of a group says to another.
+        /// A message between members of a group.
         Group = 0x0042,
-        /// A part of a large message.
+        /// A chunk of a large message.
         Chunk = 0x0043,
-        /// How many bytes of such parts have been taken.
+        /// A cumulative acknowledgement of chunk bytes.
         ChunksTaken = 0x0044,
-        /// The state of a member's content. Programs that do not know it refuse it; nobody waits for an answer.
+        /// The state of a member's content. One-way; older versions reject it.
         Inspection = 0x0045,
-        /// How far the logs of two cores have come. As [`Inspection`](Kind::Inspection).
+        /// The WAL positions of two cores. Handled like [`Inspection`](Kind::Inspection).
         LogWord = 0x0046,
-        /// A core has no time to spare. As [`Inspection`](Kind::Inspection).
+        /// A core has no CPU headroom. Handled like [`Inspection`](Kind::Inspection).
         NoRoom = 0x0047,
         /// [`ShardReport`].
         ShardReport = 0x0050,
@@ -209,7 +209,7 @@ numbered! {
         Written = 0x8003,
         /// [`ConditionFailed`], to put, delete and update.
         ConditionFailed = 0x8004,
-        /// [`Page`], to range and range of index.
+        /// [`Page`], for table and local index range reads.
         Page = 0x8005,
         /// [`Changed`].
         Changed = 0x8006,
@@ -219,17 +219,16 @@ numbered! {
         ReplicaState = 0x800A,
         /// [`Compared`].
         Compared = 0x800B,
-        /// [`Table`], to create, update and delete table and make ledger.
+        /// [`Table`], for creating, updating or deleting a table, and for creating the ledger.
         Table = 0x8010,
-        /// [`Done`], to change and set user, create and drop partition, register and change node, replace member, grow
-        /// group, pass lead, take back, rejoin, renew settings and duties, shard wishes, adopt formats, keep trace and
-        /// finish.
+        /// [`Done`], for commands that return no data: those on users, partitions, nodes, membership, leadership,
+        /// settings, table features, formats and traces, split requests, and finishing a transaction.
         Done = 0x8020,
         /// [`LossAccepted`].
         LossAccepted = 0x8021,
         /// [`Parted`].
         Parted = 0x8033,
-        /// The answer to [`Join`](Kind::Join).
+        /// The response to [`Join`](Kind::Join).
         Joined = 0x8040,
         /// [`Heard`].
         Heard = 0x8050,
@@ -292,11 +291,11 @@ numbered! {
 
 /// A message of one kind.
 pub trait Message: for<'a> Serialize<HighSerializer<Vec<u8>, ArenaHandle<'a>, rancor::Panic>> {
-    /// The kind that stands in the frame.
+    /// The kind in the frame header.
     const KIND: Kind;
 }
 
-/// Says of which kind each message is.
+/// Assigns each message its kind.
 #[macro_export]
 macro_rules! kinds {
     ($($message:ty => $kind:ident),* $(,)?) => {
@@ -368,17 +367,17 @@ pub enum DecodeError {
     Malformed(String),
 }
 
-/// Frames up to this size are put together in memory that serves again, and copied to memory of just their size. A larger
-/// one takes that memory with it, so that no large item is copied twice.
+/// Frames up to this size are built in a reusable buffer and copied to an exact-size one. A larger frame takes the
+/// buffer, so that no large item is copied twice.
 const COPIED_BYTES_MAX: usize = 16 * 1024;
 
 thread_local! {
-    /// The memory in which this thread puts frames together.
+    /// This thread's reusable encoding buffer.
     static DRAFT: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// A whole frame holding the message. A small one takes one allocation, and no more memory than its bytes: thousands may
-/// wait to be sent, and queues count only those.
+/// Encodes a message as a frame. A small one takes one exact-size allocation, because thousands may be queued and
+/// queues account only for their length.
 ///
 /// # Panics
 /// If the message exceeds [`frame::BODY_BYTES_MAX`]; senders keep their own limits.

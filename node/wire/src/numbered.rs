@@ -1,6 +1,6 @@
-//! Enums that stand as numbers in frames, each listed once.
+//! Enums encoded as numbers on the wire, each defined once.
 
-/// Makes the enum, and `from_number`, which finds its variants.
+/// Defines the enum and its `from_number`.
 macro_rules! numbered {
     (
         $(#[$attribute:meta])*
@@ -11,7 +11,7 @@ macro_rules! numbered {
         pub enum $name { $($(#[$documentation])* $variant = $number,)* }
 
         impl $name {
-            /// What this number stands for, if this program knows it.
+            /// The variant with this number, if known.
             pub fn from_number(number: u16) -> Option<$name> {
                 match number {
                     $($number => Some($name::$variant),)*

@@ -1,19 +1,19 @@
-//! Refusals: the answer to any request that was not carried out. It says whose fault it was.
+//! Error responses. The code identifies which side is at fault.
 
 use crate::message::{Kind, Message};
 use rkyv::{Archive, Serialize};
 
 numbered! {
-    /// Why a request was refused. Unless a code says otherwise, nothing was done.
+    /// Why a request was rejected. Unless a code says otherwise, it had no effect.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
     pub enum RefusalCode {
         /// The partition is not here, or has another generation by now, or no longer owns the key: look it up again.
         WrongPartition = 1,
-        /// Too much is under way; retry a little later.
+        /// Too many requests are in flight; retry shortly.
         Overloaded = 2,
-        /// The memory for tables is used up; retry later, deletes are still taken.
+        /// The memtables are full; retry later. Deletes are still accepted.
         TableFull = 3,
-        /// The space for the log is used up; retry later.
+        /// The WAL is full; retry later.
         LogFull = 4,
         /// The request is malformed or over a limit; retrying is useless.
         Invalid = 5,
@@ -21,9 +21,9 @@ numbered! {
         Unsupported = 6,
         /// The sender's certificate does not carry the role that this request needs.
         Forbidden = 7,
-        /// The request's time had run out before anybody looked at it.
+        /// The request timed out before processing began.
         Expired = 8,
-        /// The log has failed: whether the write is durable is unknown, and this core takes no more.
+        /// The WAL has failed: the write may or may not be durable, and this core accepts no more.
         Failed = 9,
         /// A table of this name exists.
         TableExists = 10,
@@ -39,12 +39,12 @@ numbered! {
         UserExists = 15,
         /// There is no user of this name.
         UserNotFound = 16,
-        /// Leadership was lost during the write, which may have been made or not. Repeating it under its token is safe.
+        /// Leadership was lost during the write, so its outcome is unknown. Retrying with its token is safe.
         Unknown = 17,
         /// The requested data is on a damaged page of the disk; nothing was done. Requests for other data are answered.
         Damaged = 18,
-        /// The write was made, or may have been, but its outcome is no longer known. It is not made again, so repeating
-        /// it is useless.
+        /// The write may have been applied, but its outcome is no longer known. It will not be applied again, so
+        /// retrying is useless.
         Forgotten = 19,
         /// There is no node of this number.
         NodeNotFound = 20,
@@ -52,35 +52,35 @@ numbered! {
         NodeInUse = 21,
         /// The node was removed from the cluster for good, or another one has replaced it.
         NodeRemoved = 22,
-        /// One partition takes no more: its keys are used more than their part of the table allows.
+        /// The partition's throughput limit is exceeded.
         KeyRangeThroughput = 23,
         /// The table's provisioned throughput is used up.
         TableThroughput = 24,
-        /// The most throughput that the table's owner allows while it is on demand is used up.
+        /// The table's on-demand throughput limit is exceeded.
         OnDemandThroughput = 25,
-        /// A transaction is under way for the item.
+        /// A transaction is in progress on the item.
         Conflict = 26,
-        /// There would be more data with the item's partition key than a table with local indexes may have.
+        /// The item collection would exceed the size limit of tables with local indexes.
         CollectionFull = 27,
-        /// The item cannot stand in an index of its table; the text is for the caller.
+        /// The item is invalid for one of the table's indexes; the message is for the caller.
         IndexKey = 28,
     }
 }
 
 impl RefusalCode {
-    /// Whether the request certainly did nothing this time, and may succeed a little later.
+    /// Whether this attempt certainly had no effect and a retry may succeed.
     pub fn is_retryable(self) -> bool {
         use RefusalCode as Code;
         matches!(self, Code::WrongPartition | Code::Overloaded | Code::TableFull | Code::LogFull)
     }
 }
 
-/// An answer that refuses a request. Its bytes are the same in every protocol version, because it may end a greeting.
+/// An error response. Its format is the same in every protocol version, because it may reject a handshake.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Refusal {
     /// A [`RefusalCode`] as a number, so that later versions may add codes.
     pub code: u16,
-    /// For a person: what was wrong, where, and what to do.
+    /// A human-readable message: what was wrong, where, and what to do.
     pub message: String,
 }
 

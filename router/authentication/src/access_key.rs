@@ -1,7 +1,7 @@
-//! Access keys of users, and temporary ones of sessions.
+//! Permanent access keys for users, and temporary ones for sessions.
 //!
-//! A session's token holds everything about it, sealed: its user, its secret and its end. It is
-//! stored nowhere, and every router can open it. It becomes invalid when its user is deleted.
+//! A session token contains the encrypted user, secret and expiry time. It is not stored, and any router can decrypt
+//! it. It becomes invalid when its user is deleted.
 
 use crate::seal::{SealError, SealingKey, random};
 use base64::Engine;
@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 
 const PERMANENT_PREFIX: &str = "AKEV";
 const TEMPORARY_PREFIX: &str = "ASEV";
-/// The owner that a session's token is sealed for.
+/// The owner that session tokens are bound to.
 const TOKEN_OWNER: &str = "session";
 /// Letters and digits of RFC 4648's base32.
 const BASE32: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
@@ -18,9 +18,9 @@ const BASE32: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 /// An access key with its secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct AccessKey {
-    /// Names it in requests: 20 letters and digits.
+    /// The access key ID: 20 letters and digits.
     pub id: String,
-    /// Signs them: 40 characters.
+    /// The signing secret: 40 characters.
     pub secret: Zeroizing<String>,
 }
 
@@ -44,18 +44,18 @@ impl AccessKey {
         AccessKey { id: prefix.chars().chain(id).collect(), secret: Zeroizing::new(BASE64.encode(secret)) }
     }
 
-    /// The secret, sealed for this access key of this user.
+    /// Encrypts the secret, bound to this access key and user.
     pub fn seal(&self, key: &SealingKey, user: &str) -> Vec<u8> {
         key.seal(&owner(user, &self.id), self.secret.as_bytes())
     }
 }
 
-/// The owner that an access key's secret is sealed for.
+/// The owner that an encrypted secret is bound to.
 fn owner(user: &str, access_key_id: &str) -> String {
     format!("{access_key_id} {user}")
 }
 
-/// Opens the secret that [`AccessKey::seal`] sealed.
+/// Decrypts a secret encrypted by [`AccessKey::seal`].
 ///
 /// # Errors
 /// See [`SealError`].
@@ -73,11 +73,11 @@ pub fn open_secret(
 /// A temporary access key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// Whose it is.
+    /// The user name.
     pub user: String,
     /// Its access key.
     pub key: AccessKey,
-    /// When it ends, in seconds since the Unix epoch.
+    /// Expiry time, in Unix seconds.
     pub ends_s: i64,
 }
 
@@ -87,16 +87,16 @@ impl Session {
         Session { user: user.to_owned(), key: AccessKey::of_kind(TEMPORARY_PREFIX), ends_s }
     }
 
-    /// The token that stands for it.
+    /// Returns the session token.
     pub fn token(&self, key: &SealingKey) -> String {
         let text = format!("{}\n{}\n{}\n{}", self.ends_s, self.key.id, *self.key.secret, self.user);
         BASE64.encode(key.seal(TOKEN_OWNER, Zeroizing::new(text).as_bytes()))
     }
 
-    /// The session that a token stands for, whether it is over or not.
+    /// Decrypts a session token without checking its expiry.
     ///
     /// # Errors
-    /// If the token is not one of ours.
+    /// If the token was not issued with this key.
     pub fn open(key: &SealingKey, token: &str) -> Result<Session, SealError> {
         let sealed = BASE64.decode(token).map_err(|_| SealError::Malformed)?;
         let bytes = key.open(TOKEN_OWNER, &sealed)?;

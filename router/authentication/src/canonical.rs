@@ -7,7 +7,7 @@ use http::{HeaderMap, Uri};
 use ring::digest::{Digest, SHA256, digest};
 use std::borrow::Cow;
 
-/// Room for the canonical form of a usual request, so that its buffer is made once.
+/// Initial buffer capacity, enough for a typical canonical request.
 const CANONICAL_BYTES: usize = 1024;
 
 /// Writes bytes as lower-case hexadecimal digits.
@@ -64,7 +64,7 @@ impl<'r> Head<'r> {
 
     /// The hash of the canonical request. Parameters of the query named `without` are left out.
     pub(crate) fn hash(&self, signed_headers: &[Cow<'_, str>], body: &BodyHash, without: &str) -> Digest {
-        // One text is hashed faster than its many small pieces.
+        // Hashing one buffer is faster than hashing many small pieces.
         let mut out = Vec::with_capacity(CANONICAL_BYTES);
         let query = query(self.uri.query().unwrap_or_default(), without);
         for line in [self.method, &path(self.uri.path()), &query] {
@@ -87,14 +87,14 @@ impl<'r> Head<'r> {
         digest(&SHA256, &out)
     }
 
-    /// A header's values, joined by commas, each without blanks at its ends and with single ones inside.
+    /// Appends a header's values, comma-separated, with whitespace trimmed and collapsed.
     fn header(&self, out: &mut Vec<u8>, name: &str) {
         if let Some(host) = self.signed_host.filter(|_| name == HOST) {
             return out.extend_from_slice(host.as_bytes());
         }
         let mut values = self.headers.get_all(name).iter().peekable();
         if values.peek().is_none() && name == HOST {
-            // In HTTP/2 the host is part of the request's address.
+            // In HTTP/2 the host is part of the URI.
             out.extend_from_slice(self.uri.authority().map_or("", |authority| authority.as_str()).as_bytes());
         }
         for (index, value) in values.enumerate() {
@@ -129,7 +129,7 @@ fn path(path: &str) -> String {
     out
 }
 
-/// A query with its parameters encoded in one way and in order.
+/// The canonical query string: parameters uniformly encoded and sorted.
 fn query(query: &str, without: &str) -> String {
     let encoded = |text: &str| {
         let mut out = String::with_capacity(text.len());
@@ -145,7 +145,7 @@ fn query(query: &str, without: &str) -> String {
     joined.join("&")
 }
 
-/// The parameters of a query as they stand there.
+/// The raw query parameters.
 pub(crate) fn parameters(query: &str) -> impl Iterator<Item = (&str, &str)> {
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
     pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
@@ -164,7 +164,7 @@ fn percent_encode(out: &mut String, bytes: &[u8]) {
     }
 }
 
-/// The bytes that an encoded text stands for; a `%` without two digits stands for itself.
+/// Decodes percent escapes. A `%` without two hex digits is kept literally.
 pub(crate) fn percent_decode(text: &str) -> Vec<u8> {
     let bytes = text.as_bytes();
     let digit = |at: usize| bytes.get(at).and_then(|byte| char::from(*byte).to_digit(16));

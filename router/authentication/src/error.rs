@@ -1,6 +1,6 @@
-//! Why a request cannot be attributed to its alleged sender, with the types and texts of AWS.
+//! Authentication errors, with the types and messages of AWS.
 
-/// Why a request is not accepted as authentic.
+/// Why authentication failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthenticationError {
     /// There is no signature.
@@ -9,13 +9,13 @@ pub enum AuthenticationError {
     /// A part of the signature is missing or cannot be read.
     #[error("{0}")]
     Incomplete(String),
-    /// The signature does not belong to this request, this time or this service.
+    /// The signature does not match the request, time or service.
     #[error("{0}")]
     Invalid(String),
-    /// Nobody has this access key.
+    /// The access key is unknown.
     #[error("The security token included in the request is invalid.")]
     Unrecognized,
-    /// The session is over.
+    /// The session has expired.
     #[error("The security token included in the request is expired")]
     Expired,
 }

@@ -1,4 +1,4 @@
-//! Day keys, with which signatures are made. They are derived from a secret that is not kept.
+//! Daily signing keys, derived from a secret that is not retained.
 
 use ring::hmac;
 use std::collections::HashMap;
@@ -9,7 +9,7 @@ pub const SERVICE: &str = "dynamodb";
 /// The last part of a credential's scope.
 pub const TERMINATOR: &str = "aws4_request";
 
-/// The key that signs the requests of one access key, on one day, in one region, to this service.
+/// The signing key for one access key, date and region.
 #[derive(Clone, Debug)]
 pub struct DayKey(hmac::Key);
 
@@ -24,7 +24,7 @@ impl DayKey {
         DayKey(key)
     }
 
-    /// Whether `signature` is that of `text`; how long this takes does not depend on where they differ.
+    /// Verifies the `signature` of `text` in constant time.
     pub fn is_signature(&self, text: &[u8], signature: &[u8]) -> bool {
         hmac::verify(&self.0, text, signature).is_ok()
     }
@@ -37,20 +37,19 @@ impl DayKey {
     }
 }
 
-/// Day keys in use, so that secrets are rarely needed. Bounded: when it is full it is emptied.
+/// A bounded cache of signing keys, so that secrets are rarely needed. Cleared when full.
 #[derive(Debug, Default)]
 pub struct DayKeys {
     keys: HashMap<String, DayKey>,
-    /// Working space for the map's keys.
+    /// Scratch buffer for map keys.
     name: String,
 }
 
 impl DayKeys {
-    /// Most keys that are kept.
+    /// Maximum number of cached keys.
     pub const MAX: usize = 4096;
 
-    /// The day key of an access key. If it is not here, it is derived from the secret that `secret`
-    /// yields.
+    /// Returns the signing key for an access key. On a miss, derives it from the result of `secret`.
     ///
     /// # Errors
     /// Those of `secret`.

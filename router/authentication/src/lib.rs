@@ -1,18 +1,16 @@
-//! Finds out who sent a request: verifies AWS Signature Version 4, and handles the access keys behind
-//! it.
+//! Request authentication: AWS Signature Version 4 and access keys.
 //!
-//! - [`request`] reads the signature of a request, in a header or in its query, and verifies it with a
-//!   [`key::DayKey`]; `canonical` is the form of the request that was signed.
-//! - [`sign()`] is the client's side, for tools and tests.
-//! - [`access_key`] makes permanent and temporary access keys; [`seal`] encrypts their secrets under a
-//!   key file, so that reading the catalogue reveals nothing.
-//! - [`pass`] makes what users show to admin endpoints.
+//! - [`request`] parses a signature from a header or the query string and verifies it with a [`key::DayKey`];
+//!   `canonical` builds the canonical request.
+//! - [`sign()`] is the client side, for tools and tests.
+//! - [`access_key`] creates permanent and temporary access keys; [`seal`] encrypts their secrets with a key file, so
+//!   that reading the catalogue reveals nothing.
+//! - [`pass`] creates passwords for admin endpoints.
 //!
-//! No library did this within the limits of the server's dependency tree; `docs/decisions/0002` has the
-//! numbers. All cryptography is ring's.
+//! No library fitted the server's dependency budget; `docs/decisions/0002` has the numbers. All cryptography comes from
+//! ring.
 //!
-//! This crate knows no socket, no catalogue and no clock. It finds out who signed, not what that user
-//! may do.
+//! This crate uses no sockets, catalogue or clock, and does no authorization.
 //!
 //! Source: "Create a signed AWS API request", AWS IAM user guide.
 

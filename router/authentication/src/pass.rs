@@ -1,25 +1,24 @@
-//! Passes: what users show to admin endpoints, in the place of a signature.
+//! Passwords for admin endpoints.
 //!
-//! Programs that read metrics cannot sign requests, but they can send a name and a password. A pass is such a password,
-//! and opens nothing else, so the secret of an access key never travels. The cluster keeps its hash only.
+//! Metrics scrapers cannot sign requests, but can send a name and password. The password grants no other access, and
+//! the secret access key is never sent. The cluster stores only its hash.
 
 use crate::canonical::hex;
 use crate::seal::random;
 use ring::digest::{SHA256, digest};
 use zeroize::Zeroizing;
 
-/// As many bits as nobody guesses; therefore a plain hash is enough to keep a pass.
+/// Enough entropy that a plain hash is safe to store.
 const PASS_BYTES: usize = 20;
 
-/// A new pass: 40 hexadecimal digits.
+/// Generates a password of 40 hexadecimal digits.
 pub fn new_pass() -> Zeroizing<String> {
     let mut bytes = Zeroizing::new([0; PASS_BYTES]);
     random(&mut *bytes);
     Zeroizing::new(hex(&*bytes))
 }
 
-/// What the cluster keeps of a pass: its SHA-256. How long two of these take to be compared tells nothing about the
-/// pass.
+/// The stored form of a password: its SHA-256. Comparison timing reveals nothing about the password.
 pub fn hash_of_pass(pass: &str) -> [u8; 32] {
     digest(&SHA256, pass.as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }

@@ -1,7 +1,7 @@
-//! A signed request: reads its signature, checks its time and scope, and verifies it.
+//! Parses a request's signature, checks its time and scope, and verifies it.
 //!
-//! Faults are reported in the order of AWS: first form, then time, then scope. Next the caller has to
-//! find out whether the access key exists. The signature itself comes last.
+//! Errors are reported in the same order as by AWS: format, time, scope, unknown access key (checked by the caller),
+//! signature.
 
 use crate::canonical::{Head, hex, parameters, percent_decode, unhex};
 use crate::error::AuthenticationError;
@@ -14,9 +14,9 @@ use std::borrow::Cow;
 
 pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 pub(crate) const SIGNATURE_PARAMETER: &str = "X-Amz-Signature";
-/// How far the clock of a client may be off.
+/// Maximum client clock skew.
 const SKEW_S: i64 = 15 * 60;
-/// How long a presigned request may be good for.
+/// Maximum validity of a presigned request.
 const EXPIRES_S_MAX: i64 = 7 * 24 * 3600;
 const MISMATCH: &str = "The request signature we calculated does not match the signature you provided. \
      Check your AWS Secret Access Key and signing method. Consult the service documentation for details.";
@@ -38,7 +38,7 @@ pub struct SignedRequest<'r> {
     at: Timestamp,
 }
 
-/// The parts of a signature, wherever they stand.
+/// The signature fields, from either headers or the query string.
 struct Claim<'r> {
     credential: Credential,
     /// In order.
@@ -50,7 +50,7 @@ struct Claim<'r> {
     session_token: Option<Cow<'r, str>>,
 }
 
-/// `ID/YYYYMMDD/REGION/SERVICE/aws4_request`, as it stands in the request.
+/// `ID/YYYYMMDD/REGION/SERVICE/aws4_request`, verbatim.
 struct Credential(String);
 
 impl Credential {
@@ -58,7 +58,7 @@ impl Credential {
         self.0.split('/').nth(index).unwrap_or_default()
     }
 
-    /// Everything behind the access key's id.
+    /// The part after the access key ID.
     fn scope(&self) -> &str {
         self.0.split_once('/').map_or("", |(_, scope)| scope)
     }
@@ -100,12 +100,12 @@ impl<'r> SignedRequest<'r> {
         Ok(SignedRequest { head, claim, at })
     }
 
-    /// The access key that it says it is signed with.
+    /// The claimed access key ID.
     pub fn access_key_id(&self) -> &str {
         self.claim.credential.part(0)
     }
 
-    /// The day, `YYYYMMDD`, of the key that it is signed with.
+    /// The signing key's date, `YYYYMMDD`.
     pub fn date(&self) -> &str {
         self.claim.credential.part(1)
     }
@@ -120,10 +120,10 @@ impl<'r> SignedRequest<'r> {
         self.claim.session_token.as_deref()
     }
 
-    /// Checks its time against the clock, in seconds since the Unix epoch, and its scope.
+    /// Checks the scope, and the timestamp against the current Unix time in seconds.
     ///
     /// # Errors
-    /// If it was signed too long ago or too far ahead, or for something else.
+    /// If the timestamp is too old or too far ahead, or the scope is wrong.
     pub fn check(&self, now_s: i64) -> Result<(), AuthenticationError> {
         self.check_time(now_s)?;
         let credential = &self.claim.credential;
@@ -222,8 +222,7 @@ fn span(seconds: i64) -> String {
     if seconds % 60 == 0 { format!("{} min", seconds / 60) } else { format!("{seconds} sec") }
 }
 
-/// The region that a request claims to be signed for, in either form of signature. It is only checked
-/// that this can be a region.
+/// The region claimed in either form of signature. Only its syntax is checked.
 pub fn claimed_region(parts: &Parts) -> Option<Cow<'_, str>> {
     let credential = match parts.headers.get(AUTHORIZATION) {
         Some(header) => {
@@ -331,8 +330,7 @@ fn read_query(query: &str) -> Result<Claim<'_>, AuthenticationError> {
     })
 }
 
-/// Checks that nobody on the way can turn the request into another one, for another host or another
-/// operation.
+/// Checks that the signature covers the host and operation, so that they cannot be changed in transit.
 fn check_signed_headers(signed: &[Cow<'_, str>], headers: &HeaderMap) -> Result<(), AuthenticationError> {
     let is_signed = |name: &str| signed.iter().any(|signed| signed == name);
     let text = if !is_signed("host") && !is_signed(":authority") {

@@ -1,8 +1,7 @@
-//! Secrets sealed under a key file: AES-256-GCM (NIST SP 800-38D), each bound to its owner.
+//! Secrets encrypted with a key file: AES-256-GCM (NIST SP 800-38D), each bound to its owner.
 //!
-//! A sealed text is `version (1) ‖ name of the key (4) ‖ nonce (12) ‖ ciphertext ‖ tag (16)`. The name
-//! distinguishes the wrong key file from damage. Nonces are random: with fewer than 2^32 texts a key, none
-//! repeats in practice.
+//! The format is `version (1) ‖ key ID (4) ‖ nonce (12) ‖ ciphertext ‖ tag (16)`. The key ID distinguishes a wrong key
+//! file from corruption. Nonces are random, which is safe for fewer than 2^32 messages per key.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
@@ -18,7 +17,7 @@ const KEY_BYTES: usize = 32;
 const NAME_BYTES: usize = 4;
 const HEAD_BYTES: usize = 1 + NAME_BYTES + NONCE_LEN;
 
-/// A key that seals and opens.
+/// A key for encrypting and decrypting secrets.
 pub struct SealingKey {
     key: LessSafeKey,
     name: [u8; NAME_BYTES],
@@ -30,18 +29,18 @@ impl fmt::Debug for SealingKey {
     }
 }
 
-/// Why a key file cannot be used or made.
+/// An error reading or creating a key file.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
-    /// The system refused.
+    /// An I/O error.
     #[error("key file {}: {source}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// Others than its owner may read or change it.
+    /// The file is readable or writable by other users.
     #[error("key file {} can be read or changed by others (mode {mode:03o}); chmod 600 it", path.display())]
     Open {
         /// The file.
@@ -49,7 +48,7 @@ pub enum KeyFileError {
         /// Its permissions.
         mode: u32,
     },
-    /// It is not what this program writes there.
+    /// The file is not a key file.
     #[error("key file {} does not hold 64 lower-case hexadecimal digits", path.display())]
     Malformed {
         /// The file.
@@ -57,16 +56,16 @@ pub enum KeyFileError {
     },
 }
 
-/// Why a sealed text was not opened.
+/// Why decryption failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
-    /// It is too short, or of a version that this program does not know.
+    /// The input is too short or has an unknown version.
     #[error("the stored secret is malformed, or was encrypted by a newer version of Evenkeel")]
     Malformed,
-    /// It was sealed with another key.
+    /// The input was encrypted with another key.
     #[error("the secret was encrypted with another key file")]
     OtherKey,
-    /// It was changed, or belongs to somebody else.
+    /// The input was modified, or is bound to another owner.
     #[error("the secret was changed, or belongs to another user")]
     Forged,
 }
@@ -79,7 +78,8 @@ impl SealingKey {
         SealingKey { key: LessSafeKey::new(key), name }
     }
 
-    /// Reads a key file, which nobody but its owner may read; if that is root, a group may, so that a service can.
+    /// Reads a key file. Only its owner may have read access, but a root-owned file may be group-readable, for
+    /// services.
     ///
     /// # Errors
     /// See [`KeyFileError`].
@@ -99,12 +99,11 @@ impl SealingKey {
         }
     }
 
-    /// Makes a key file with a new key. If the file exists already, it is left alone and that is an error.
-    /// The new file appears whole or not at all, and it is durable when this returns, before anything
-    /// sealed under it can be.
+    /// Creates a key file with a new key, and fails if the file exists. Creation is atomic and durable on return, so
+    /// before anything encrypted with the key is stored.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// On I/O errors.
     pub fn create(path: &Path) -> Result<SealingKey, KeyFileError> {
         let fault = |source| KeyFileError::File { path: path.to_owned(), source };
         let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -119,17 +118,16 @@ impl SealingKey {
         let file = options.write(true).create_new(true).mode(0o600).open(&temporary);
         let written = file
             .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-            // Unlike a rename, a link never takes the place of a file.
+            // Unlike a rename, a link never replaces a file.
             .and_then(|()| fs::hard_link(&temporary, path));
-        // Leaves no second copy of the key behind. It does not matter if the temporary file was never
-        // made.
+        // Leave no second copy of the key. The temporary file may not exist.
         let _ = fs::remove_file(&temporary);
         written.map_err(fault)?;
         fs::File::open(directory).and_then(|directory| directory.sync_all()).map_err(fault)?;
         Ok(SealingKey::new(&key))
     }
 
-    /// Seals a secret for `owner`; it opens only for the same.
+    /// Encrypts a secret, bound to `owner`.
     pub fn seal(&self, owner: &str, secret: &[u8]) -> Vec<u8> {
         let mut nonce = [0; NONCE_LEN];
         random(&mut nonce);
@@ -141,7 +139,7 @@ impl SealingKey {
         [&[VERSION], &self.name[..], &nonce, &text, tag.as_ref()].concat()
     }
 
-    /// Opens what was sealed for `owner`.
+    /// Decrypts a secret bound to `owner`.
     ///
     /// # Errors
     /// See [`SealError`].

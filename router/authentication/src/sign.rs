@@ -14,11 +14,11 @@ use std::convert::Infallible;
 const DATE: HeaderName = HeaderName::from_static("x-amz-date");
 const SESSION_TOKEN: HeaderName = HeaderName::from_static("x-amz-security-token");
 
-/// Signs a request with all headers that it has, and adds those of the signature. `at_s` is the time, in
-/// seconds since the Unix epoch; `session_token` belongs to a temporary access key.
+/// Signs a request, including all its headers, and adds the signature headers. `at_s` is in Unix seconds;
+/// `session_token` is for temporary access keys.
 ///
 /// # Errors
-/// If the id or the token cannot stand in a header.
+/// If the ID or token is not a valid header value.
 pub fn sign(
     parts: &mut Parts,
     body: &[u8],
@@ -30,7 +30,7 @@ pub fn sign(
     sign_with(&mut DayKeys::default(), parts, body, key, session_token, region, at_s)
 }
 
-/// As [`sign()`], for whoever signs many requests: the keys that follow from the secret are kept from one to the next.
+/// Like [`sign()`], but caches the derived signing keys.
 ///
 /// # Errors
 /// As [`sign()`].

@@ -1,14 +1,14 @@
-//! Moments as signatures write them: `YYYYMMDDTHHMMSSZ`, in UTC.
+//! SigV4 timestamps: `YYYYMMDDTHHMMSSZ`, in UTC.
 
 use std::fmt;
 use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
 
-/// A moment, in whole seconds since the Unix epoch.
+/// Whole seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Timestamp(pub(crate) i64);
 
 impl Timestamp {
-    /// The moment that `text` names, if it has the form of one.
+    /// Parses a timestamp.
     pub(crate) fn parse(text: &str) -> Option<Timestamp> {
         let bytes = text.as_bytes();
         if bytes.len() != 16 || bytes[8] != b'T' || bytes[15] != b'Z' {
@@ -28,7 +28,7 @@ impl Timestamp {
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A moment beyond the calendar, which no clock reaches, becomes the epoch.
+        // An out-of-range time, which no clock reaches, becomes the epoch.
         let at = OffsetDateTime::from_unix_timestamp(self.0).unwrap_or(OffsetDateTime::UNIX_EPOCH);
         let (date, time) = (at.date(), at.time());
         write!(f, "{:04}{:02}{:02}", date.year(), u8::from(date.month()), date.day())?;

@@ -1,4 +1,4 @@
-//! Signatures made by botocore 1.x at a fixed moment, and everything that can be wrong with them.
+//! Tests against signatures created by botocore 1.x at a fixed time, and invalid variants of them.
 
 use evenkeel_authentication::{
     AccessKey, AuthenticationError, BodyHash, DayKey, DayKeys, SignedRequest, claimed_region, sign, sign_with,
@@ -211,7 +211,7 @@ fn what_is_missing_or_malformed_is_told_in_the_words_of_aws() {
 fn what_is_signed_here_is_what_botocore_signs() {
     let key = AccessKey { id: "AKEVEXAMPLE".to_owned(), secret: Zeroizing::new(SECRET.to_owned()) };
     let mut day_keys = DayKeys::default();
-    // The second time the key of the day is there already.
+    // The second iteration uses the cached signing key.
     for _ in 0..2 {
         let mut parts = request("/", &[]);
         sign_with(&mut day_keys, &mut parts, BODY, &key, None, "eu-west-1", NOW_S).unwrap();

@@ -1,9 +1,9 @@
-//! What happened that may have cost availability.
+//! Events that may have affected availability.
 
 use crate::{DAY_S, DAYS_KEPT, shortened};
 use serde::{Deserialize, Serialize};
 
-/// What kind of thing happened.
+/// The kind of event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EventKind {
@@ -11,30 +11,29 @@ pub enum EventKind {
     Node,
     /// An alarm fired.
     Alarm,
-    /// The cluster got another version.
+    /// A different version was rolled out.
     Rollout,
-    /// Somebody let things go wrong.
+    /// A game day injected faults.
     Gameday,
 }
 
-/// Something that happened, as it stands in the table.
+/// An event as stored in the table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventRow {
-    /// The day on which it began, counted since 1970: the partition key.
+    /// The partition key: the start day, in days since 1970.
     pub day: u64,
-    /// The sort key: `e`, the beginning, the kind, the text. Told again with an end, the row takes the place of the one
-    /// without.
+    /// The sort key: `e`, start time, kind and text. Reporting the end overwrites the row.
     pub at: String,
-    /// When it began, in seconds since 1970.
+    /// Start time, in Unix seconds.
     pub from_s: u64,
-    /// When it ended; nothing while it goes on.
+    /// End time; `None` while ongoing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_s: Option<u64>,
-    /// What kind of thing it was.
+    /// The kind of event.
     pub kind: EventKind,
-    /// What happened: at most 200 characters, the same at its beginning and at its end.
+    /// A description of at most 200 characters, identical in the start and end reports.
     pub text: String,
-    /// When it may be deleted, in seconds since 1970.
+    /// TTL, in Unix seconds.
     pub ends_s: u64,
 }
 
@@ -48,14 +47,14 @@ impl EventKind {
         }
     }
 
-    /// Whether somebody has planned it, and must not be met by another one who has.
+    /// Whether this is planned work, which must not overlap other planned work.
     pub fn is_planned(self) -> bool {
         matches!(self, EventKind::Rollout | EventKind::Gameday)
     }
 }
 
 impl EventRow {
-    /// The row of an event. Of a long text only the beginning is kept.
+    /// Creates a row, truncating long text.
     pub fn new(kind: EventKind, from_s: u64, until_s: Option<u64>, text: &str) -> EventRow {
         let (word, text) = (kind.word(), shortened(text));
         EventRow {
@@ -69,8 +68,8 @@ impl EventRow {
         }
     }
 
-    /// Whether it went on at this moment or later, in seconds since 1970. What somebody has planned and not ended within a
-    /// day was given up.
+    /// Whether the event was ongoing at or after this Unix time. A planned event not ended within a day counts as
+    /// abandoned.
     pub fn reaches(&self, at_s: u64) -> bool {
         match self.until_s {
             Some(until_s) => until_s >= at_s,

@@ -8,25 +8,25 @@ use std::fmt;
 pub struct Fault {
     /// What kind of failure it is.
     pub kind: FaultKind,
-    /// What failures are counted by: the system's own name for it, without anything that differs from one to the next.
+    /// The system's error code, without variable details. Failures are grouped by it.
     pub code: String,
-    /// What happened, in words.
+    /// The error message.
     pub message: String,
 }
 
-/// Kinds of failures that are counted apart.
+/// Failure classes that are counted separately.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
-    /// The system has refused because more was asked for than it allows.
+    /// The request exceeded a throughput limit.
     Throttled,
-    /// The system has refused for another reason, or has answered wrongly.
+    /// The request was rejected for another reason, or the response was wrong.
     Refused,
-    /// The system has refused, and would do so however often it is asked: a right is missing, or an item is too large.
-    /// In files this is [`FaultKind::Refused`], so that earlier versions can read them.
+    /// A non-retryable rejection, such as a missing permission or an oversized item. Serialized as
+    /// [`FaultKind::Refused`], so that earlier versions can read the files.
     #[serde(rename = "refused", skip_deserializing)]
     Final,
-    /// There was no answer.
+    /// There was no response.
     Unanswered,
 }
 

@@ -1,4 +1,4 @@
-//! Rows of many windows taken together, with the memory of one window.
+//! Aggregates the rows of many windows, holding one window in memory at a time.
 
 use crate::row::{TellerKind, WindowRow};
 use crate::tally::{Tally, sum};
@@ -7,24 +7,24 @@ use std::collections::BTreeMap;
 use std::mem::take;
 use std::ops::Range;
 
-/// Windows in which something failed that are kept: those that cost most.
+/// How many of the worst windows are kept.
 const COSTLY_MAX: usize = 20;
 
-/// Whom a line is about.
+/// The subject of a report line.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
-    /// All tables of applications.
+    /// All application tables.
     Service,
-    /// One table, as routers and native clients felt it.
+    /// One table, as observed by routers and native clients.
     Table(String),
-    /// What the canaries of a zone felt; its name is empty if they have none.
+    /// The canaries of one zone; the name is empty for those without a zone.
     Canaries(String),
 }
 
 /// A line of the report: reads, then writes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Line {
-    /// Mean share over the windows that had requests, and how many those were.
+    /// Mean availability over the windows with requests, and their number.
     pub share: [(f64, u64); 2],
     /// All windows together.
     pub all: [Tally; 2],
@@ -33,35 +33,35 @@ pub struct Line {
 /// A window in which something failed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Costly {
-    /// When it began, in seconds since 1970.
+    /// Start time, in Unix seconds.
     pub began_s: u64,
-    /// Who noticed it.
+    /// Where the failures were observed.
     pub subject: Subject,
     /// [`READS`](crate::READS) or [`WRITES`](crate::WRITES).
     pub way: usize,
-    /// What became of them.
+    /// The request outcomes.
     pub tally: Tally,
 }
 
-/// What a stretch of time was like.
+/// Availability over a period.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Summary {
-    /// How available the cluster was, and to whom.
+    /// Availability by subject.
     pub lines: BTreeMap<Subject, Line>,
-    /// The windows that cost most, at most 20, the worst one first.
+    /// Up to 20 windows with failures, worst first.
     pub costly: Vec<Costly>,
-    /// Stretches of whole windows that no canary has told, in seconds since 1970.
+    /// Ranges of complete windows that no canary reported, in Unix seconds.
     pub unmeasured: Vec<Range<u64>>,
 }
 
-/// Takes rows, and keeps sums.
+/// Aggregates window rows.
 #[derive(Clone, Debug)]
 pub struct History {
     stretch_s: Range<u64>,
-    /// The window whose rows come, and what all its tellers have told so far.
+    /// The current window, and its totals over all reporters so far.
     began_s: u64,
     window: BTreeMap<Subject, [Tally; 2]>,
-    /// The end of the last window that a canary has told.
+    /// The end of the last window reported by a canary.
     measured_s: u64,
     summary: Summary,
 }
@@ -73,7 +73,7 @@ impl Costly {
 }
 
 impl History {
-    /// Of the whole windows in this stretch of time, in seconds since 1970.
+    /// Covers the complete windows in this range of Unix seconds.
     pub fn new(from_s: u64, until_s: u64) -> History {
         let (from_s, until_s) = (from_s.div_ceil(WINDOW_S) * WINDOW_S, until_s - until_s % WINDOW_S);
         History {
@@ -85,7 +85,7 @@ impl History {
         }
     }
 
-    /// Takes the next row. Rows come by window, as queries yield them; those outside the stretch are left out.
+    /// Adds a row. Rows must be in window order, as queries return them; those outside the range are ignored.
     pub fn take(&mut self, row: &WindowRow) {
         if !self.stretch_s.contains(&row.began_s) {
             return;
@@ -106,14 +106,14 @@ impl History {
         }
     }
 
-    /// What all rows say together.
+    /// Returns the summary.
     pub fn end(mut self) -> Summary {
         self.close();
         self.measured(self.stretch_s.end, self.stretch_s.end);
         self.summary
     }
 
-    /// A canary has told the windows from here to there. Those before are not measured unless one has told them, too.
+    /// Records that a canary reported this range. Any gap before it is unmeasured.
     fn measured(&mut self, from_s: u64, until_s: u64) {
         if self.measured_s < from_s {
             self.summary.unmeasured.push(self.measured_s..from_s);
@@ -121,7 +121,7 @@ impl History {
         self.measured_s = self.measured_s.max(until_s);
     }
 
-    /// Takes the shares of a window that all tellers have told.
+    /// Computes a window's availability once all its rows are in.
     fn close(&mut self) {
         let Summary { lines, costly, .. } = &mut self.summary;
         for (subject, became) in take(&mut self.window) {

@@ -1,8 +1,7 @@
-//! How available a cluster was to those who use it: what became of their requests, in windows of five minutes, and what
-//! happened meanwhile.
+//! Client-observed availability: request outcomes in five-minute windows, and concurrent events.
 //!
-//! Routers, native clients and canaries count alike and tell it as rows of a table of the cluster. This crate knows no
-//! socket, no clock and no client.
+//! Routers, native clients and canaries count the same way, and report by writing rows to a table in the cluster. This
+//! crate uses no sockets, clock or client.
 
 mod event;
 mod fault;
@@ -20,26 +19,26 @@ pub use window::{Window, Windows};
 
 /// Length of a window, in seconds. Windows begin at multiples of it since 1970.
 pub const WINDOW_S: u64 = 300;
-/// The table in which a cluster keeps all this.
+/// The table that stores availability data.
 pub const TABLE: &str = "evenkeel-availability";
 /// The table of canaries.
 pub const CANARY_TABLE: &str = "evenkeel-canary";
-/// The table of game days. Their clients count as an application: they feel what applications would.
+/// The table used by game days. Their clients count as an application, since they observe what one would.
 pub const GAMEDAY_TABLE: &str = "evenkeel-gameday";
-/// Days for which it is kept.
+/// Retention, in days.
 pub const DAYS_KEPT: u64 = 36;
-/// Seconds of a day.
+/// Seconds per day.
 pub const DAY_S: u64 = 86_400;
 
-/// Characters of a name or a text in a sort key, which has room for 1024 bytes. Of longer ones the rest is left out.
+/// Names and text in a sort key, which is limited to 1024 bytes, are truncated to this length.
 pub const CHARACTERS_MAX: usize = 200;
 
-/// Whether what is asked of a table says nothing about applications.
+/// Whether a table is internal, so that its requests are not application traffic.
 pub fn is_own(table: &str) -> bool {
     [TABLE, CANARY_TABLE, "evenkeel-bench"].contains(&table)
 }
 
-/// A text as it may stand in a sort key.
+/// Truncates text for use in a sort key.
 fn shortened(text: &str) -> String {
     text.chars().take(CHARACTERS_MAX).collect()
 }

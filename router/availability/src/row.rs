@@ -1,4 +1,4 @@
-//! A window as it stands in the table.
+//! A window as stored in the table.
 
 use crate::tally::{Tally, sum, trimmed};
 use crate::window::{OTHERS, Window};
@@ -7,53 +7,53 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Tables that a row names; the others are taken together. So it stays far below the size of an item.
+/// Maximum tables listed in a row; the rest are summed. Keeps the row well below the item size limit.
 const TABLES_TOLD_MAX: usize = 200;
 
-/// Who has counted.
+/// The kind of reporter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TellerKind {
-    /// A router: attempts of SDKs.
+    /// A router, which counts SDK attempts.
     Router,
-    /// A native client of an application: whole operations.
+    /// An application's native client, which counts whole operations.
     Client,
     /// A canary: whole operations, its retries included.
     Canary,
 }
 
-/// A process that tells.
+/// A process that reports availability.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Teller {
-    /// What it is.
+    /// Its kind.
     pub kind: TellerKind,
-    /// What it is called, such as `db1:8000`.
+    /// Its name, such as `db1:8000`.
     pub name: String,
     /// Its zone, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// When it started, in seconds since 1970: a process that starts again tells rows of its own.
+    /// Start time, in Unix seconds, so that a restarted process writes separate rows.
     pub started_s: u64,
 }
 
-/// What one process tells of one window.
+/// One process's report for one window.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WindowRow {
-    /// The day on which the window began, counted since 1970: the partition key.
+    /// The partition key: the window's start day, in days since 1970.
     pub day: u64,
-    /// The sort key: `w`, the beginning, who tells. So rows come by window.
+    /// The sort key: `w`, start time and reporter, so that rows sort by window.
     pub at: String,
     /// When the window began, in seconds since 1970.
     pub began_s: u64,
-    /// Who tells.
+    /// The reporter.
     pub teller: Teller,
     /// As in [`Window`].
     pub all: [Tally; 2],
-    /// As in [`Window`], without the zeros at the end.
+    /// As in [`Window`], without trailing zeros.
     pub latency: [Vec<u64>; 2],
-    /// As in [`Window`]. Of very many tables those with failures have their names here, then the busiest.
+    /// As in [`Window`]. If there are too many tables, those with failures take priority, then the busiest.
     pub tables: BTreeMap<String, [Tally; 2]>,
-    /// When it may be deleted, in seconds since 1970.
+    /// TTL, in Unix seconds.
     pub ends_s: u64,
 }
 
@@ -84,7 +84,7 @@ impl WindowRow {
     }
 }
 
-/// As many tables as a row names, and the others together.
+/// Keeps as many tables as fit in a row, and sums the rest.
 fn told(tables: &BTreeMap<String, [Tally; 2]>) -> BTreeMap<String, [Tally; 2]> {
     if tables.len() <= TABLES_TOLD_MAX {
         return tables.clone();

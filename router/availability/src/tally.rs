@@ -1,10 +1,10 @@
-//! What became of requests, as numbers.
+//! Request outcome counters.
 
 use serde::{Deserialize, Serialize};
 
-/// The place of reads in each pair of this crate; that of writes is [`WRITES`].
+/// The index of reads in this crate's pairs; see also [`WRITES`].
 pub const READS: usize = 0;
-/// The place of writes.
+/// The index of writes.
 pub const WRITES: usize = 1;
 /// Upper bounds of latency buckets, in microseconds; the last bucket has none.
 pub const BUCKETS_US: [u64; 14] =
@@ -17,20 +17,20 @@ pub fn bucket(took_us: u64) -> usize {
     BUCKETS_US.iter().position(|bound| took_us <= *bound).unwrap_or(BUCKETS_US.len())
 }
 
-/// What became of some requests. It is stored as a list of numbers without the zeros at its end, so a good window takes
-/// one number, and later versions may add more.
+/// Request counts by outcome. Stored as a list without trailing zeros, so a healthy window takes one number and later
+/// versions can add fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<u64>", into = "Vec<u64>")]
 pub struct Tally {
-    /// Answered, conditions that do not hold included.
+    /// Completed, including failed conditions.
     pub done: u64,
-    /// Failed by a fault of the service.
+    /// Failed with a server-side error.
     pub failed: u64,
-    /// Those of them after which no further attempt could come.
+    /// Failures of a final attempt.
     pub lost: u64,
-    /// Refused because throughput was used up.
+    /// Throttled.
     pub throttled: u64,
-    /// Attempts after the first one, whatever became of them.
+    /// Retries, regardless of outcome.
     pub repeated: u64,
 }
 
@@ -39,9 +39,9 @@ impl Tally {
         [self.done, self.failed, self.lost, self.throttled, self.repeated]
     }
 
-    /// Adds others.
+    /// Adds another tally.
     pub fn add(&mut self, other: Tally) {
-        // Rows come from a table that others may write to.
+        // Rows come from a table that other clients can write to.
         self.done = self.done.saturating_add(other.done);
         self.failed = self.failed.saturating_add(other.failed);
         self.lost = self.lost.saturating_add(other.lost);
@@ -49,13 +49,13 @@ impl Tally {
         self.repeated = self.repeated.saturating_add(other.repeated);
     }
 
-    /// The part that was answered; nothing if none was to be.
+    /// The success ratio; `None` if no request completed or failed.
     pub fn share(self) -> Option<f64> {
         let asked = self.done as f64 + self.failed as f64;
         (asked > 0.0).then(|| self.done as f64 / asked)
     }
 
-    /// Whether there is nothing to tell.
+    /// Whether there is nothing to report.
     pub fn is_empty(self) -> bool {
         self == Tally::default()
     }
@@ -74,7 +74,7 @@ impl From<Vec<u64>> for Tally {
     }
 }
 
-/// Numbers without the zeros at their end.
+/// Strips trailing zeros.
 pub(crate) fn trimmed(numbers: &[u64]) -> Vec<u64> {
     let used = numbers.iter().rposition(|number| *number > 0).map_or(0, |last| last + 1);
     numbers[..used].to_vec()

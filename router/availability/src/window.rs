@@ -1,32 +1,31 @@
-//! What a process has counted and not told yet.
+//! Counts that a process has not reported yet.
 
 use crate::tally::{BUCKETS, Tally, sum};
 use crate::{WINDOW_S, is_own};
 use std::collections::BTreeMap;
 
-/// Windows that wait at most: a day of them.
+/// Maximum unreported windows: one day's worth.
 const WINDOWS_MAX: usize = 288;
-/// Tables that are counted by name.
+/// Maximum tables counted individually.
 const TABLES_MAX: usize = 1000;
 /// Where all others are counted. No table can have this name.
 pub(crate) const OTHERS: &str = "(others)";
-/// A window is told so long after its end, in seconds: threads add to it once a second.
+/// Seconds between a window's end and its report: threads add to it once per second.
 const GRACE_S: u64 = 2;
 
 /// What was counted in one window.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Window {
-    /// All tables of applications, and requests whose table was not found out.
+    /// All application tables, and requests whose table is unknown.
     pub all: [Tally; 2],
-    /// How many of these answers fell into each bucket of latencies.
+    /// Latency histogram of these responses.
     pub latency: [[u64; BUCKETS]; 2],
     /// By table, Evenkeel's own included.
     pub tables: BTreeMap<String, [Tally; 2]>,
 }
 
 impl Window {
-    /// Adds what became of requests for a table, or of some whose table was not found out. A batch counts for each of
-    /// its tables.
+    /// Adds request outcomes for a table, or for an unknown table. A batch counts for each of its tables.
     pub fn add(&mut self, table: Option<&str>, became: [Tally; 2]) {
         if !table.is_some_and(is_own) {
             sum(&mut self.all, became);
@@ -38,12 +37,12 @@ impl Window {
     }
 }
 
-/// The windows of a process that the cluster has not been told of, by their beginnings.
+/// A process's unreported windows, by start time.
 #[derive(Clone, Debug, Default)]
 pub struct Windows(BTreeMap<u64, Window>);
 
 impl Windows {
-    /// The window of this moment, in seconds since 1970. If too many wait, the oldest is given up.
+    /// The window containing this Unix time. Drops the oldest window if too many are pending.
     pub fn at(&mut self, now_s: u64) -> &mut Window {
         let began_s = now_s - now_s % WINDOW_S;
         while self.0.len() >= WINDOWS_MAX && !self.0.contains_key(&began_s) {
@@ -52,13 +51,13 @@ impl Windows {
         self.0.entry(began_s).or_default()
     }
 
-    /// The oldest window that is over at this moment, and when it began. With `u64::MAX` all are over.
+    /// The oldest window that has ended by this time, and its start. With `u64::MAX` all have ended.
     pub fn ended(&self, now_s: u64) -> Option<(u64, &Window)> {
         let (&began_s, window) = self.0.first_key_value()?;
         (now_s.saturating_sub(began_s) >= WINDOW_S + GRACE_S).then_some((began_s, window))
     }
 
-    /// The cluster knows this one.
+    /// Removes a window that has been reported.
     pub fn forget(&mut self, began_s: u64) {
         self.0.remove(&began_s);
     }

@@ -20,7 +20,7 @@ pub struct Hint {
     pub owner: Option<Arc<Route>>,
 }
 
-/// Why a replica, or a metadata server, gave no answer that can be used.
+/// Why a replica or metadata server returned no usable response.
 #[derive(Clone, Debug)]
 pub struct Failure {
     /// What happened.
@@ -30,7 +30,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The code of the refusal, if it was one that this program knows.
+    /// The rejection code, if there is a known one.
     pub fn code(&self) -> Option<RefusalCode> {
         match self.outcome {
             Outcome::Refusal(code) => Some(code),
@@ -39,7 +39,7 @@ impl Failure {
     }
 }
 
-/// Code and text of a refusal, if the frame is one.
+/// The code and message, if the frame is a rejection.
 pub fn refusal(frame: &Frame) -> Option<(Option<RefusalCode>, String)> {
     if frame.header.kind != Kind::Refusal as u16 {
         return None;
@@ -50,7 +50,7 @@ pub fn refusal(frame: &Frame) -> Option<(Option<RefusalCode>, String)> {
     })
 }
 
-/// The member that a redirect says leads.
+/// The leader named in a redirect.
 pub fn leader(redirect: &ArchivedRedirect) -> Option<Place> {
     let leader = redirect.leader.as_ref().map(|&leader| u32::from(leader))?;
     let seat = redirect.members.seats.iter().find(|seat| u32::from(seat.member.0) == leader)?;
@@ -58,7 +58,7 @@ pub fn leader(redirect: &ArchivedRedirect) -> Option<Place> {
 }
 
 impl<T: Transport> Caller<'_, T> {
-    /// The replica that is asked next.
+    /// The replica to try next.
     pub fn next_replica<'a>(self, hint: &'a Hint, replicas: &'a Replicas) -> &'a Target {
         match &hint.next {
             Some(leader) => leader,
@@ -66,8 +66,8 @@ impl<T: Transport> Caller<'_, T> {
         }
     }
 
-    /// Asks one replica until the deadline. `encode` makes the frame from a request id and the microseconds avoid. If
-    /// another replica should be asked, `hint` says so afterwards.
+    /// Sends one attempt and waits until the deadline. `encode` builds the frame from a request ID and the remaining
+    /// microseconds. Updates `hint` if another replica should be tried.
     pub async fn attempt(
         self,
         link: &T::Link,
@@ -104,7 +104,7 @@ impl<T: Transport> Caller<'_, T> {
             Ok(Ok(frame)) => {
                 let Some((code, message)) = refusal(&frame) else { return Ok(frame) };
                 if let Some(RefusalCode::Failed | RefusalCode::Damaged | RefusalCode::WrongPartition) = code {
-                    // Only this replica may be missing, or not made yet; the others may be there.
+                    // Only this replica may be missing or not yet created.
                     *hint = avoid();
                 }
                 (code.map_or(Outcome::UnknownRefusal, Outcome::Refusal), message)
@@ -131,7 +131,7 @@ impl<T: Transport> Caller<'_, T> {
         leader.find(|leader| leader.place != asked.place && self.0.is_usable(leader))
     }
 
-    /// The replica that a redirect says leads, if it is another one than the one asked, and may answer; and all of them.
+    /// The leader named in a redirect, if it is usable and not the replica just tried; and all members.
     fn redirect_targets(self, redirect: &Frame, asked: &Target) -> (Option<Target>, Vec<Target>) {
         let Ok(redirect) = decode::<Redirect>(redirect) else { return Default::default() };
         let seats = redirect.members.seats.iter();

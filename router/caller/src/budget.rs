@@ -1,12 +1,10 @@
-//! The retry budget: a token bucket that all calls of one client share.
+//! The retry budget: a token bucket shared by all calls of one client.
 //!
-//! Every request earns a fraction of a retry, and a small number of retries a second is free, so that
-//! a quiet client can retry too. When everything fails, load rises by that fraction and no more.
-//! (The mechanism is Finagle's `RetryBudget`; the reasons are in "Addressing Cascading Failures" of
-//! Google's SRE book.)
+//! Every request earns a fraction of a retry, and a few retries per second are free, so that an idle client can retry
+//! too. When everything fails, load rises by at most that fraction. (This is Finagle's `RetryBudget`; see "Addressing
+//! Cascading Failures" in Google's SRE book.)
 //!
-//! Requests are not counted here one by one. A withdrawal is told how many the client has sent so far,
-//! so a request that succeeds never touches the bucket.
+//! Each withdrawal passes in the client's total request count, so successful requests never touch the bucket.
 
 /// Retries are counted in millionths, so that a microsecond or a request earns a whole number.
 const MILLIONTHS: u64 = 1_000_000;
@@ -18,7 +16,7 @@ pub struct BudgetPolicy {
     pub retries_per_thousand_requests: u64,
     /// Retries earned each second whatever the number of requests.
     pub retries_per_second: u64,
-    /// Most retries saved up.
+    /// Bucket capacity, in retries.
     pub retries_saved_max: u64,
 }
 
@@ -44,8 +42,8 @@ impl RetryBudget {
         RetryBudget { policy, retries_millionths, requests_seen: 0, refilled_us: now_us }
     }
 
-    /// Takes one retry out at time `now_us`, if there is one. `requests_total` counts the requests that
-    /// the client has begun so far.
+    /// Withdraws one retry at `now_us`, if available. `requests_total` is the number of requests the client has
+    /// started.
     pub fn withdraw(&mut self, now_us: u64, requests_total: u64) -> bool {
         self.earn(now_us, requests_total);
         match self.retries_millionths.checked_sub(MILLIONTHS) {
@@ -111,7 +109,7 @@ mod tests {
     fn when_everything_fails_load_rises_by_the_fraction_and_the_floor() {
         let mut budget = RetryBudget::new(BudgetPolicy::default(), 0);
         let retries = (1..=100_000u64).filter(|n| budget.withdraw(n * 100, *n)).count();
-        // 100 saved, 10 % of 100,000 requests, 10 a second for 10 seconds.
+        // 100 saved, 10 % of 100,000 requests, and 10 per second for 10 seconds.
         assert!((10_190..=10_200).contains(&retries), "{retries}");
     }
 }

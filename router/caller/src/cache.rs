@@ -1,14 +1,14 @@
-//! The tables and partitions that a client has used lately.
+//! A cache of a client's recently used tables and routes.
 //!
-//! What is here may be outdated. Each request looks up again and tells the cache the answer, so nothing is ever refreshed
-//! for its own sake, and dropping all of it costs no server anything.
+//! Entries may be stale. Every request sends a look-up whose response updates the cache, so there is no separate
+//! refresh, and clearing the cache adds no server load.
 //!
-//! | about | what counts |
+//! | entry | which wins |
 //! |---|---|
-//! | a range of keys | the greatest [`Word`]. A new route takes its range out of those that it overlaps |
-//! | a table | the greatest id, then the greatest version. Only ACTIVE tables are kept |
+//! | key range | the greatest [`Word`]. A new route trims the routes that it overlaps |
+//! | table | the greatest ID, then the greatest version. Only ACTIVE tables are cached |
 //!
-//! What was not used lately makes room. A table goes with its last route.
+//! Routes not recently used are evicted. A table is evicted with its last route.
 
 use crate::replicas::Target;
 use crate::ring::Ring;
@@ -34,29 +34,29 @@ pub struct RouteCache {
 
 struct KnownTable {
     row: Arc<TableRow>,
-    /// The row as it came, so that an equal one need not be read.
+    /// The encoded row, so that an identical one need not be decoded.
     stored: Vec<u8>,
-    /// Places in the ring, by lower bound. The ranges do not overlap.
+    /// Ring indexes, by lower bound. The ranges do not overlap.
     routes: BTreeMap<Vec<u8>, usize>,
 }
 
 struct KnownNode {
     address: NodeAddress,
-    /// Its cores that routes lead to. So all of these share the text of their addresses.
+    /// Its shards that routes refer to, so that routes share the address strings.
     cores: HashMap<ShardId, Target>,
 }
 
-/// What a look-up has found.
+/// The result of a look-up.
 #[derive(Clone, Debug, Default)]
 pub struct Answered {
-    /// The table; nothing if there is none of this name.
+    /// The table, if it exists.
     pub table: Option<Arc<TableRow>>,
-    /// The partition, if one was sought and is there.
+    /// The route, if one was requested and found.
     pub route: Option<Arc<Route>>,
 }
 
 impl RouteCache {
-    /// A cache of so many routes.
+    /// Creates a cache with this capacity.
     pub fn new(routes_max: usize) -> RouteCache {
         RouteCache {
             routes_max,
@@ -67,17 +67,17 @@ impl RouteCache {
         }
     }
 
-    /// Keeps so many routes from now on. With 0 it keeps nothing, not even tables. A cache that has held more begins anew.
+    /// Sets the capacity; 0 disables caching, of tables too. A cache that has held more is cleared.
     pub fn set_max(&mut self, routes_max: usize) {
         let is_less = routes_max < self.routes_max;
         self.routes_max = routes_max;
-        // Places that were left free in the ring would make every later miss search through them.
+        // Free ring slots would be scanned on every later miss.
         if is_less && self.routes.room() > routes_max {
             self.forget_tables();
         }
     }
 
-    /// Forgets all tables with their routes.
+    /// Removes all tables and routes.
     pub fn forget_tables(&mut self) {
         self.routes = Ring::new();
         self.tables = HashMap::new();
@@ -89,7 +89,7 @@ impl RouteCache {
         Some(self.tables.get(self.names.get(name)?)?.row.clone())
     }
 
-    /// The route to the partition that is sought, if it is known.
+    /// The cached route to the requested partition.
     pub fn find(&mut self, table: TableId, sought: Sought, key: &[u8]) -> Option<Arc<Route>> {
         let end = match sought {
             Sought::Owner => Bound::Included(key),
@@ -106,17 +106,17 @@ impl RouteCache {
         })
     }
 
-    /// Where a core is, if its node was ever named.
+    /// The address of a shard, if its node is known.
     pub fn target(&mut self, place: Place) -> Option<Target> {
         self.nodes.get_mut(&place.node)?.core(place.shard)
     }
 
-    /// Takes in an answer; `names` are the tables that were asked for, in order. Yields what each question gets.
+    /// Caches a look-up response and returns one result per query. `names` are the requested tables, in order.
     pub fn take(&mut self, names: &[&str], answer: &ArchivedLookedUp<'_>) -> Vec<Answered> {
         for node in answer.nodes.iter() {
             self.learn(node);
         }
-        // Many questions are about the same table, whose row is looked at once.
+        // Many queries share a table, so process each row once.
         let mut rows: Vec<Option<Arc<TableRow>>> = vec![None; answer.tables.len()];
         let mut take = |name: &str, at: Option<usize>, route: Option<&ArchivedWhereabouts>| {
             let Some((row, told)) = at.and_then(|at| Some((rows.get_mut(at)?, answer.tables.get(at)?)))
@@ -141,10 +141,10 @@ impl RouteCache {
         taken.collect()
     }
 
-    /// Takes in the owner that a node has named. Nothing if it names none, or if a newer one is known.
+    /// Caches the owner named in a node's redirect. Returns `None` if there is none, or a newer one is cached.
     pub fn take_owner(&mut self, answer: &ArchivedLookedUp<'_>) -> Option<Arc<Route>> {
         for node in answer.nodes.iter() {
-            // Metadata servers know better where nodes are.
+            // Node addresses from metadata servers take precedence.
             if !self.nodes.contains_key(&NodeId::from(&node.id)) {
                 self.learn(node);
             }
@@ -160,7 +160,7 @@ impl RouteCache {
         (!self.overlapped(&route).iter().any(is_newer)).then_some(route)
     }
 
-    /// Takes note of where a node is. Routes to one that has moved are forgotten, so that nobody seeks it where it was.
+    /// Records a node's address. If it has changed, drops the routes to that node.
     fn learn(&mut self, told: &ArchivedNodeAddress) {
         let id = NodeId::from(&told.id);
         if self.nodes.get(&id).is_some_and(|known| known.is_at(told)) {
@@ -175,14 +175,14 @@ impl RouteCache {
         }
     }
 
-    /// There is no table of this name.
+    /// Records that the table does not exist.
     fn lose_table(&mut self, name: &str) {
         if let Some(&id) = self.names.get(name) {
             self.drop_table(id);
         }
     }
 
-    /// The table that an answer names, or a newer one of the same name.
+    /// Returns the table in a response, or a newer cached one of the same name.
     fn take_table(&mut self, name: &str, stored: &[u8]) -> Option<Arc<TableRow>> {
         let known = self.names.get(name).and_then(|id| self.tables.get(id));
         if let Some(known) = known.filter(|known| known.stored == stored) {
@@ -206,7 +206,7 @@ impl RouteCache {
         Some(row)
     }
 
-    /// The route in an answer, with what was learnt of it before. It is kept if its table is known or comes with it.
+    /// Returns the route in a response, merged with cached state. Caches it if its table is cached or in the response.
     fn take_route(
         &mut self,
         told: &ArchivedWhereabouts,
@@ -225,7 +225,7 @@ impl RouteCache {
         Some(route)
     }
 
-    /// The known route that says the same.
+    /// The identical cached route, if any.
     fn equal(&self, told: &ArchivedWhereabouts) -> Option<Arc<Route>> {
         let table = self.tables.get(&TableId::from(&told.table))?;
         let known = self.routes.get(*table.routes.get(told.lower.as_slice())?);
@@ -233,7 +233,7 @@ impl RouteCache {
         (known.word() == Word::from(&told.word) && known.upper.as_deref() == upper).then(|| known.clone())
     }
 
-    /// The places of known routes that share keys with this one.
+    /// The indexes of cached routes that overlap this one.
     fn overlapped(&self, route: &Route) -> Vec<usize> {
         let Some(table) = self.tables.get(&route.table) else { return Vec::new() };
         let end = route.upper.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -245,7 +245,7 @@ impl RouteCache {
         before.take_while(shares).collect()
     }
 
-    /// Keeps a route if its table is known, unless somebody has said something newer, or the same, about a part of it.
+    /// Caches a route if its table is cached and no overlapping route is at least as new.
     fn keep(&mut self, route: &Arc<Route>) {
         let overlapped = self.overlapped(route);
         let is_passed_over = overlapped.iter().any(|&place| self.routes.get(place).word() >= route.word());
@@ -259,7 +259,7 @@ impl RouteCache {
         self.make_room();
     }
 
-    /// Takes the range of a newer route out of that of an older one.
+    /// Subtracts a newer route's range from an older one.
     fn cut(&mut self, place: usize, newer: &Route) {
         let older = self.detach(place);
         if older.lower < newer.lower {
@@ -279,7 +279,7 @@ impl RouteCache {
         table.routes.insert(lower, place);
     }
 
-    /// Takes a route out, and leaves its table.
+    /// Removes a route but keeps its table.
     fn detach(&mut self, place: usize) -> Arc<Route> {
         let route = self.routes.remove(place);
         let table = self.tables.get_mut(&route.table).expect("only routes of known tables are kept");
@@ -312,7 +312,7 @@ impl RouteCache {
     }
 }
 
-/// Whether a table is known better than by this row. Tables that are made later have greater ids.
+/// Whether the cached row is newer than `row`. Tables created later have greater IDs.
 fn is_overtaken(row: &TableRow, known: &TableRow) -> bool {
     let was_before = row.id == known.id && row.status == TableStatus::Creating;
     was_before || (row.id, row.version) < (known.id, known.version)

@@ -1,53 +1,53 @@
-//! One request from its first attempt to its end: what follows from the outcome of each attempt.
+//! The retry state machine of one request.
 //!
 //! | outcome | read | write with a token | other write |
 //! |---|---|---|---|
-//! | another replica leads | ask it | ask it | ask it |
-//! | nobody leads yet | wait, ask again | wait, ask again | wait, ask again |
-//! | refused, nothing done, may succeed later | retry | retry | retry |
-//! | refused for good | give up | give up | give up |
-//! | leadership lost under it | retry | retry | outcome unknown |
-//! | the log failed | ask another | ask another | outcome unknown |
-//! | a page of the replica is damaged | ask another, once | give up | give up |
-//! | connection lost before it was sent | ask another | ask another | ask another |
-//! | connection lost after it was sent | ask another | ask another | outcome unknown |
-//! | time is up before it was sent | expired | expired | expired |
-//! | time is up after it was sent | expired | outcome unknown | outcome unknown |
+//! | another replica leads | follow redirect | follow redirect | follow redirect |
+//! | no leader yet | wait, retry | wait, retry | wait, retry |
+//! | retryable rejection | retry | retry | retry |
+//! | permanent rejection | fail | fail | fail |
+//! | leadership lost in flight | retry | retry | outcome unknown |
+//! | WAL failure | next replica | next replica | outcome unknown |
+//! | corrupt page | next replica, once | fail | fail |
+//! | connection lost before sending | next replica | next replica | next replica |
+//! | connection lost after sending | next replica | next replica | outcome unknown |
+//! | timeout before sending | expired | expired | expired |
+//! | timeout after sending | expired | outcome unknown | outcome unknown |
 //!
-//! A write with a token is applied once, however often it is repeated. A write without one is never repeated here,
-//! because only the caller knows whether that is safe. Once an attempt of a write may have taken effect, the call
-//! ends either with an answer or with an unknown outcome.
+//! A write with a token is applied once, however often it is retried. A write without one is never repeated here,
+//! because only the caller knows whether that is safe. Once a write attempt may have taken effect, the call ends with
+//! either a response or an unknown outcome.
 //!
-//! Retries wait with exponential backoff and full jitter ("Exponential Backoff And Jitter", AWS Architecture Blog,
-//! 2015), end before the deadline, and are paid from the client's [`RetryBudget`]. The first retry after
-//! [`RefusalCode::WrongPartition`], the first after a lost connection, and following a redirect to a leader are
-//! free: the cluster is not in trouble, the data is just somewhere else. While nobody leads, calls wait until the
-//! deadline and ask seldom, so that an election causes no storm of requests.
+//! Retries use exponential backoff with full jitter ("Exponential Backoff And Jitter", AWS Architecture Blog, 2015),
+//! end before the deadline, and are charged to the client's [`RetryBudget`]. The first retry after
+//! [`RefusalCode::WrongPartition`], the first after a lost connection, and redirects to a leader are free: they mean
+//! that the data moved, not that the cluster is overloaded. Without a leader, calls poll slowly until the deadline, so
+//! that an election causes no retry storm.
 
 use crate::budget::RetryBudget;
 use evenkeel_wire::RefusalCode;
 
-/// Whether a request may change something.
+/// Whether a request has side effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It changes nothing; repeating it is harmless.
+    /// No side effects; safe to retry.
     Read,
-    /// It may have changed something even if no answer came.
+    /// May have been applied even if no response arrived.
     Write,
-    /// The same, but it has a token, so repeating it applies it only once.
+    /// A write with an idempotency token, applied only once if retried.
     RepeatableWrite,
 }
 
-/// How an attempt ended, if not by an answer that settles the call.
+/// How an attempt failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The node refused.
+    /// The node rejected the request.
     Refusal(RefusalCode),
-    /// The node refused with a code that this program does not know.
+    /// The node rejected the request with an unknown code.
     UnknownRefusal,
-    /// Another replica must be asked; nothing was done.
+    /// The request must go to another replica; it had no effect.
     Redirect {
-        /// Whether that replica is known and may be asked at once.
+        /// Whether that replica is known and can be tried immediately.
         known: bool,
     },
     /// There was no connection, or it broke.
@@ -55,7 +55,7 @@ pub enum Outcome {
         /// Whether the request may have reached the node.
         sent: bool,
     },
-    /// The deadline passed without an answer.
+    /// The deadline passed without a response.
     Timeout {
         /// Whether the request may have reached the node.
         sent: bool,
@@ -65,15 +65,15 @@ pub enum Outcome {
 /// Why a call ends without success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GiveUp {
-    /// The node refused for good; nothing was done.
+    /// Permanently rejected; no effect.
     Refused,
-    /// The node refused for now, and the deadline or the retries are used up; nothing was done.
+    /// Temporarily rejected until time or retries ran out; no effect.
     Busy,
-    /// The node cannot be reached, or its log has failed; nothing was done.
+    /// The node is unreachable or its WAL has failed; no effect.
     Unavailable,
-    /// The time was up; nothing was done.
+    /// The deadline passed; no effect.
     Expired,
-    /// The write may have happened or not.
+    /// The write may or may not have been applied.
     OutcomeUnknown,
 }
 
@@ -84,17 +84,17 @@ pub enum Decision {
     Retry {
         /// Microseconds to wait first.
         after_us: u64,
-        /// Whether the map of routes must be read again first.
+        /// Whether to refresh the route first.
         refresh_route: bool,
     },
     /// End the call.
     GiveUp(GiveUp),
 }
 
-/// How often and how fast a call is tried again.
+/// Retry limits and backoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
-    /// Most attempts of one call.
+    /// Maximum attempts per call.
     pub attempts_max: u32,
     /// Longest wait before the second attempt; it doubles with each further one.
     pub backoff_first_us: u64,
@@ -118,16 +118,16 @@ pub struct Call {
     /// Whether the free retry of this kind has been used.
     redirected: bool,
     moved: bool,
-    /// Whether a replica with a damaged page has been asked.
+    /// Whether a replica has reported a corrupt page.
     damaged: bool,
-    /// How often it was sent to a leader, and how often there was none.
+    /// The number of redirects with and without a known leader.
     led: u32,
     unled: u32,
     /// Whether an attempt may have changed something.
     uncertain: bool,
 }
 
-/// How often a call follows a redirect without waiting.
+/// Maximum redirects followed without backoff.
 const LEADS_FREE_MAX: u32 = 3;
 /// The first and the longest wait while there is no leader; half of it is jitter.
 const UNLED_FIRST_US: u64 = 20_000;
@@ -150,7 +150,7 @@ impl Call {
         }
     }
 
-    /// Attempts so far, the one under way included.
+    /// Attempts so far, including the one in flight.
     pub fn attempts(&self) -> u32 {
         self.attempts
     }
@@ -165,8 +165,8 @@ impl Call {
         self.deadline_us.saturating_sub(now_us)
     }
 
-    /// Decides what follows from an attempt's outcome. `requests_total` is for the budget, see
-    /// [`RetryBudget::withdraw`]; `random` is any number, drawn anew for each call of this function.
+    /// Decides whether to retry. For `requests_total` see [`RetryBudget::withdraw`]; `random` must be a fresh random
+    /// number.
     pub fn handle_outcome(
         &mut self,
         outcome: Outcome,
@@ -207,8 +207,7 @@ impl Call {
         }
     }
 
-    /// An attempt ended without an answer; if it was `sent`, it may have taken effect. Another replica can be
-    /// asked.
+    /// Handles an attempt without a response, which may have taken effect if `sent`. Another replica can be tried.
     fn lost(
         &mut self,
         sent: bool,
@@ -229,7 +228,7 @@ impl Call {
         self.retry(GiveUp::Unavailable, false, budget, requests_total, now_us, random)
     }
 
-    /// Another replica may have the page intact, and may be allowed to answer from it.
+    /// Another replica may have an intact page and be allowed to serve the read.
     fn leave_damaged(&mut self, now_us: u64) -> Decision {
         if self.damaged || self.effect != Effect::Read || self.time_left_us(now_us) == 0 {
             return Decision::GiveUp(GiveUp::Refused);
@@ -239,7 +238,7 @@ impl Call {
         Decision::Retry { after_us: 0, refresh_route: false }
     }
 
-    /// Goes to the leader, or waits until there is one.
+    /// Follows a redirect, or waits for a leader.
     fn follow(&mut self, known: bool, now_us: u64, random: u64) -> Decision {
         let after_us = if known && self.led < LEADS_FREE_MAX {
             self.led += 1;

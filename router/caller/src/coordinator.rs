@@ -1,8 +1,8 @@
-//! Transactions: several writes that are made together or not at all, and several items read as of one moment.
+//! The transaction coordinator: atomic multi-item writes and snapshot reads.
 //!
-//! The client coordinates. Items of one partition are written by one message. Otherwise each partition prepares its part,
-//! and a row in the ledger decides ([`crate::Transaction`]). If the client is gone in between, partitions ask that
-//! row after a few seconds.
+//! The client coordinates. A single-partition transaction takes one message. Otherwise each partition prepares its
+//! part, and a ledger row records the decision ([`crate::Transaction`]). If the client disappears, partitions consult
+//! that row after a few seconds.
 
 mod attempt;
 mod claim;
@@ -27,15 +27,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::Xxh3;
 
-/// How often a transaction is tried again because its time or its groups did not suit.
+/// Maximum retries after a rejected timestamp or stale grouping.
 const MISFITS_MAX: u32 = 5;
-/// How often it is tried again because another one was under way. That one is over soon.
+/// Maximum retries after a conflict with another transaction, which should finish soon.
 const CONFLICTS_MAX: u32 = 3;
-/// First pause before something is tried again; it doubles each time, and half of it is jitter.
+/// Initial backoff. It doubles each time, and half of it is jitter.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
-/// Longest pause.
+/// Maximum backoff.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How much later than the latest write an attempt is, for each one that was not late enough: others go on writing.
+/// Margin over the latest write's timestamp, per attempt rejected as too old, since other writes continue.
 const AHEAD_NS: u64 = 1_000_000;
 
 /// One action of a transaction.
@@ -47,43 +47,41 @@ pub struct Transact {
     pub key: Vec<u8>,
     /// What it does.
     pub kind: TransactKind,
-    /// The condition that the present item must meet, as [`Condition::encode`](evenkeel_expression::Condition::encode) made
-    /// it.
+    /// The condition on the current item, encoded by [`Condition::encode`](evenkeel_expression::Condition::encode).
     pub condition: Option<Vec<u8>>,
-    /// Whether the item is wanted that fails the condition; if the table has indexes, also the one that is replaced.
+    /// Whether to return the item that fails the condition and, if the table has indexes, the replaced item.
     pub return_old_on_failure: bool,
 }
 
 /// What an action of a transaction does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransactKind {
-    /// It only has a condition.
+    /// Only checks the condition.
     Check,
-    /// It replaces the item by one that [`encode_item`](evenkeel_model::encode_item) made.
+    /// Replaces the item with one encoded by [`encode_item`](evenkeel_model::encode_item).
     Put(Vec<u8>),
-    /// It removes the item; there need not be one.
+    /// Deletes the item, if it exists.
     Delete,
-    /// It changes the item, or makes it.
+    /// Updates or creates the item.
     Update {
-        /// What is changed, as [`Update::encode`](evenkeel_expression::Update::encode) made it.
+        /// The update, encoded by [`Update::encode`](evenkeel_expression::Update::encode).
         program: Vec<u8>,
-        /// The key attributes, as [`encode_item`](evenkeel_model::encode_item) made them.
+        /// The key attributes, encoded by [`encode_item`](evenkeel_model::encode_item).
         key_item: Vec<u8>,
     },
 }
 
-/// What a request for a transaction is known by when it is repeated.
+/// Identifies a transaction request across retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactName {
-    /// The name that the caller has given it.
+    /// The caller's idempotency token.
     pub token: u128,
     /// A hash of its actions.
     pub hash: u64,
 }
 
 impl TransactName {
-    /// That of a request with these actions. `token` is the same whenever the request is repeated, and differs from those of
-    /// all others.
+    /// Identifies a request with these actions. `token` must be unique to the request and the same on every retry.
     pub fn new(token: u128, actions: &[Transact]) -> TransactName {
         TransactName {
             token,
@@ -107,45 +105,45 @@ fn hash_actions(actions: &[Transact], hash_table: impl Fn(&mut Xxh3, &TableRow))
     hash.digest()
 }
 
-/// What has become of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Transacted {
-    /// All is written.
+    /// Committed.
     Done {
-        /// The size by which each action is charged.
+        /// The charged size of each action.
         bytes: Vec<u64>,
-        /// The item before each action, if it [was wanted](Transact::return_old_on_failure) and there was one.
+        /// The old item of each action, if it existed and `return_old_on_failure` was set.
         old: Vec<Option<StoredItem>>,
     },
-    /// The request of this name was carried out before; nothing was done now.
+    /// This request was already committed; the replay had no effect.
     Before,
-    /// A request with the same token and other actions was carried out, or is under way; nothing was done now.
+    /// A different request with the same token was committed or is in progress; this one had no effect.
     OtherRequest,
-    /// The request of this name is under way.
+    /// The same request is still in progress.
     InProgress,
-    /// Nothing was done; there is a reason for each action.
+    /// Cancelled, with one reason per action.
     Cancelled(Vec<TransactReason>),
 }
 
-/// Why an action was not carried out.
+/// The cancellation reason of one action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactReason {
-    /// In short.
+    /// The reason code.
     pub code: ReasonCode,
-    /// In words; empty where the code says it all.
+    /// Details; empty if the code is sufficient.
     pub message: String,
-    /// The item that failed the condition, if it was asked for and there is one.
+    /// The item that failed the condition, if requested and present.
     pub old: Option<StoredItem>,
-    /// The size by which the action is charged.
+    /// The charged size of the action.
     pub bytes: u64,
 }
 
-/// What has become of reading several items together.
+/// The outcome of a transactional read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GotTogether {
-    /// The items as of one moment, in the order of their keys.
+    /// A consistent snapshot of the items, in the order requested.
     Items(Vec<Option<StoredItem>>),
-    /// Transactions are under way for the items where this is true.
+    /// True for each item with a transaction in progress.
     Conflict(Vec<bool>),
 }
 
@@ -191,14 +189,14 @@ struct Coordinator<'a, H: TransactionHost> {
     host: &'a H,
     options: Options<'a, H::Transport>,
     actions: &'a [Transact],
-    /// Whether the request has a name of its own, by which others may know it.
+    /// Whether the caller supplied the token, so that other requests may share it.
     is_named: bool,
     request: RequestName,
     /// The timestamp of each action in the next attempt; empty until a partition has rejected the wall clock.
     times: Vec<u64>,
-    /// Most items of one group.
+    /// Maximum items per group.
     items_max: usize,
-    /// Whether the groups of the last attempt were no longer in one partition each.
+    /// Whether a group of the last attempt spanned several partitions.
     were_apart: bool,
 }
 
@@ -233,7 +231,7 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
             let verdict = attempt.run().await;
             let refused = match verdict {
                 Verdict::Committed => return Ok(attempt.done()),
-                // Nobody else knows a name that was drawn here: it was an attempt whose answer was lost.
+                // The token was generated here, so this was an earlier attempt whose response was lost.
                 Verdict::Before if !self.is_named => return Ok(attempt.done()),
                 Verdict::Before => return Ok(Transacted::Before),
                 Verdict::OtherRequest => return Ok(Transacted::OtherRequest),
@@ -264,7 +262,7 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
         }
     }
 
-    /// The next attempt, with a number of its own: what is late of a former one does not touch it.
+    /// Starts an attempt with a fresh ID, so that late messages of earlier attempts cannot affect it.
     async fn begin(&self) -> Result<Attempt<'a, H>, Error> {
         let parts: Vec<Part<'_>> = self.actions.iter().map(Transact::part).collect();
         let groups =
@@ -317,7 +315,7 @@ pub fn check_items<'a>(items: impl ExactSizeIterator<Item = (&'a TableRow, &'a [
     }
 }
 
-/// Whether only other transactions are in the way.
+/// Whether conflicts were the only cause of cancellation.
 fn is_conflict(refused: &Transacted) -> bool {
     match refused {
         Transacted::InProgress => true,

@@ -1,10 +1,10 @@
-//! What can go wrong with an operation, and whose fault it was.
+//! Operation errors and their attribution.
 
 use crate::{GiveUp, StoredItem};
 use evenkeel_wire::RefusalCode;
 use std::fmt;
 
-/// Why an operation did not succeed. Unless a variant says otherwise, nothing was done.
+/// Why an operation failed. It had no effect unless a variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The application named a table that does not exist.
@@ -13,46 +13,46 @@ pub enum Error {
         /// The table.
         table: String,
     },
-    /// The application wants to create a table that exists.
+    /// The table already exists.
     #[error("the table already exists: {message}")]
     TableExists {
-        /// What the cluster says.
+        /// The cluster's message.
         message: String,
     },
     /// The table is being created or deleted, or is not ready for other reasons; try later.
     #[error("the table is not ready: {message}")]
     TableInUse {
-        /// What the cluster says.
+        /// The cluster's message.
         message: String,
     },
-    /// The application wants to delete a table that is protected.
+    /// The table has deletion protection.
     #[error("the table has deletion protection enabled: {message}")]
     Protected {
-        /// What the cluster says.
+        /// The cluster's message.
         message: String,
     },
-    /// There is a user of this name.
+    /// The user already exists.
     #[error("{message}")]
     UserExists {
-        /// What the cluster says.
+        /// The cluster's message.
         message: String,
     },
-    /// There is no user of this name.
+    /// The user does not exist.
     #[error("{message}")]
     UserNotFound {
-        /// What the cluster says.
+        /// The cluster's message.
         message: String,
     },
-    /// There is no node of this number, or not any more.
+    /// The node does not exist.
     #[error("{message}")]
     NodeNotFound {
-        /// What the cluster says.
+        /// The cluster's message.
         message: String,
     },
     /// The node cannot be removed, because it is still needed.
     #[error("{message}")]
     NodeInUse {
-        /// What the cluster says.
+        /// The cluster's message.
         message: String,
     },
     /// The application's request is malformed or over a limit.
@@ -64,21 +64,21 @@ pub enum Error {
     /// The condition of a write does not hold; nothing was written.
     #[error("the condition check failed")]
     ConditionFailed {
-        /// The item that is there, if it was asked for and there is one.
+        /// The current item, if requested and present.
         old: Option<StoredItem>,
-        /// The size by which the write is charged all the same, if the cluster tells it.
+        /// The size charged despite the failure, if the cluster reports it.
         charged_bytes: Option<u64>,
     },
-    /// Another transaction is under way for the item.
+    /// Another transaction is in progress on the item.
     #[error("{message}")]
     Conflict {
-        /// What the cluster says.
+        /// The cluster's message.
         message: String,
     },
-    /// There would be more data with one partition key than a table with local indexes allows.
+    /// The item collection would exceed the size limit for tables with local indexes.
     #[error("{message}")]
     CollectionFull {
-        /// What the cluster says.
+        /// The cluster's message.
         message: String,
     },
     /// The item has a value that cannot be the key of an index of its table.
@@ -90,46 +90,46 @@ pub enum Error {
     /// The client's certificate does not allow the request.
     #[error("not allowed: {message}")]
     Forbidden {
-        /// What the cluster says.
+        /// The cluster's message.
         message: String,
     },
     /// The node belongs to another cluster or speaks another protocol version.
     #[error("the cluster refused the connection: {message}")]
     Mismatch {
-        /// What the node says.
+        /// The node's message.
         message: String,
     },
     /// The cluster is too busy or full, and retries did not help; nothing was done.
     #[error("the cluster is overloaded: {message}")]
     Overloaded {
-        /// What the node said last.
+        /// The node's last message.
         message: String,
     },
-    /// The request is above what the application may use; nothing was done. It may succeed later.
+    /// A throughput quota is exhausted. The request had no effect and may succeed later.
     #[error("{message}")]
     Throttled {
-        /// What is used up.
+        /// The exhausted quota.
         quota: Quota,
-        /// The same in words, with what can be done about it.
+        /// A description and remedy.
         message: String,
     },
-    /// The data is on a page of the disk that is damaged; nothing was done.
+    /// The data is on a corrupt disk page; the request had no effect.
     #[error("a replica is corrupt: {message}")]
     Damaged {
         /// What the node found, and where.
         message: String,
     },
-    /// The operation's time was up; nothing was done.
+    /// The operation timed out and had no effect.
     #[error("timed out: {message}")]
     Expired {
         /// What the operation was waiting for.
         message: String,
     },
-    /// The write may have happened or not: the answer was lost. The application knows whether it may be
-    /// repeated.
+    /// The response was lost, so the write may or may not have been applied. The application must decide whether to
+    /// retry.
     #[error("the write may or may not have been applied: {message}")]
     OutcomeUnknown {
-        /// What happened instead of an answer.
+        /// Why there was no response.
         message: String,
     },
     /// The node that owns the data cannot be reached; nothing was done.
@@ -138,16 +138,16 @@ pub enum Error {
         /// The last failure.
         message: String,
     },
-    /// None of the seeds answered as a node of the cluster.
+    /// No seed responded as a node of the cluster.
     #[error("no seed can be used: {}", Listed(.seeds))]
     Seeds {
-        /// What happened with each.
+        /// The failure of each seed.
         seeds: Vec<SeedFailure>,
     },
     /// The client was closed.
     #[error("the client is closed")]
     Closed,
-    /// A fault of Evenkeel: an answer that makes no sense.
+    /// A bug in Evenkeel: an invalid response.
     #[error("internal error: {message}")]
     Internal {
         /// What was found.
@@ -155,29 +155,29 @@ pub enum Error {
     },
 }
 
-/// What an application may use, and can use up.
+/// A throughput quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Quota {
-    /// The part of a table's throughput that is there for neighbouring keys.
+    /// A key range's share of the table's throughput.
     KeyRange,
     /// The throughput that was provisioned for a table.
     Table,
-    /// The most throughput that the owner of a table on demand allows.
+    /// The maximum throughput configured for an on-demand table.
     OnDemand,
 }
 
-/// Where an error has to be looked into.
+/// The component responsible for an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Blame {
-    /// The program that uses the client: what it asked for, or how it is configured.
+    /// The application's request or configuration.
     Application,
-    /// The cluster: it answered, and could not do what was asked.
+    /// The cluster responded but could not serve the request.
     Cluster,
-    /// The way there: no answer came in time, because of the network or because nodes do not run.
+    /// No response arrived in time, because of the network or because nodes are down.
     Network,
 }
 
-/// What happened with one seed.
+/// The failure of one seed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{address}: {reason}")]
 pub struct SeedFailure {
@@ -203,7 +203,7 @@ impl fmt::Display for Listed<'_> {
 }
 
 impl Error {
-    /// Whether the same operation may succeed if it is tried again, without the risk of doing it twice.
+    /// Whether a retry may succeed, without the risk of applying the operation twice.
     pub fn is_retry_safe(&self) -> bool {
         matches!(
             self,
@@ -255,7 +255,7 @@ impl Error {
         Error::Invalid { message: message.into() }
     }
 
-    /// The error of a refusal that settles the call.
+    /// The error for a final rejection.
     #[doc(hidden)]
     pub fn refused(code: Option<RefusalCode>, message: String) -> Error {
         use RefusalCode as Code;
@@ -286,7 +286,7 @@ impl Error {
         }
     }
 
-    /// The error of a call that was given up; `code` and `message` are of its last attempt.
+    /// The error for an abandoned call; `code` and `message` come from its last attempt.
     pub(crate) fn gave_up(reason: GiveUp, code: Option<RefusalCode>, message: String) -> Error {
         match reason {
             GiveUp::Refused | GiveUp::Busy => Error::refused(code, message),

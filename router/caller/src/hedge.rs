@@ -1,25 +1,25 @@
-//! When a second replica is asked for the same item ("The Tail at Scale", Dean and Barroso, 2013).
+//! Hedged reads ("The Tail at Scale", Dean and Barroso, 2013).
 //!
-//! A plain state machine without a clock. It is told how long gets took, and says after how long the next one has taken
-//! longer than usual. What is usual is the given percentile of a thousand gets, worked out anew after every thousand.
+//! A state machine without a clock. It records get latencies and returns the hedge delay: the configured percentile,
+//! recomputed after every thousand gets.
 
 use crate::error::Error;
 use std::time::Duration;
 
-/// So many gets are looked at together.
+/// Gets per sampling window.
 const WINDOW: usize = 1000;
-/// What a second request costs; each get earns [`HedgePolicy::extra_percent`].
+/// The cost of a hedged request; each get earns [`HedgePolicy::extra_percent`].
 const PRICE: u64 = 100;
 
-/// When a get is sent to a second replica, too, because the first one takes long. The first answer counts. This is done
-/// for eventually consistent gets only, because any replica may answer them.
+/// When to also send a slow get to a second replica. The first response wins. Applies only to eventually consistent
+/// gets, which any replica can serve.
 ///
-/// Timers go by milliseconds, so this shortens waits that are longer than that.
+/// Timers have millisecond resolution, so only longer waits are shortened.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct HedgePolicy {
-    /// A get is sent again when it has taken longer than so many percent of the latest gets.
+    /// A get is hedged when its latency exceeds this percentile of recent gets.
     pub percentile: f64,
-    /// Most requests that may be added, in percent of the gets.
+    /// Maximum extra requests, as a percentage of gets.
     pub extra_percent: u32,
 }
 
@@ -29,11 +29,11 @@ impl Default for HedgePolicy {
     }
 }
 
-/// What is known of the latest gets, and how many second requests they have earned.
+/// Recent get latencies and the hedging budget.
 pub struct Hedging {
     policy: HedgePolicy,
     recent: Vec<Duration>,
-    /// The percentile of the window before; nothing during the first one.
+    /// The previous window's percentile; `None` during the first window.
     usual: Option<Duration>,
     earned: u64,
 }
@@ -48,22 +48,22 @@ impl Hedging {
         Ok(Hedging { policy, recent: Vec::with_capacity(WINDOW), usual: None, earned: 0 })
     }
 
-    /// A get begins; yields after how long it has taken longer than usual, if that is known.
+    /// Records the start of a get and returns the hedge delay, if known.
     pub(crate) fn begin(&mut self) -> Option<Duration> {
         let extra = u64::from(self.policy.extra_percent);
-        // No more is saved than a window earns. So a replica that becomes slow is not flooded with what quiet hours earned.
+        // Cap the budget at one window's worth, so that quiet hours cannot fund a flood when a replica slows down.
         self.earned = (self.earned + extra).min(extra * WINDOW as u64);
         self.usual
     }
 
-    /// A get has taken longer than usual; yields whether it may be sent to a second replica, which is then paid.
+    /// Withdraws one hedged request from the budget, if available.
     pub(crate) fn may_ask_again(&mut self) -> bool {
         let rest = self.earned.checked_sub(PRICE);
         self.earned = rest.unwrap_or(self.earned);
         rest.is_some()
     }
 
-    /// A get was answered after so long.
+    /// Records a get's latency.
     pub fn answered(&mut self, took: Duration) {
         self.recent.push(took);
         if self.recent.len() == WINDOW {

@@ -33,7 +33,7 @@ impl StoredItem {
         ItemView::parse(&self.0)
     }
 
-    /// The item's bytes, as [`encode_item`](evenkeel_model::encode_item) made them and the partition stamped them.
+    /// The item's bytes, encoded by [`encode_item`](evenkeel_model::encode_item) and stamped by the partition.
     pub fn into_bytes(self) -> Bytes {
         self.0
     }

@@ -4,10 +4,10 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-/// A future, and what it has yielded.
+/// A future and its output.
 type Running<F> = (Pin<Box<F>>, Option<<F as Future>::Output>);
 
-/// Runs futures side by side, and yields their results in order.
+/// Runs futures concurrently and returns their results in order.
 pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     let mut running: Vec<Running<F>> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
     poll_fn(|context| {

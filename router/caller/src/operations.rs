@@ -8,41 +8,41 @@ use evenkeel_model::item::{Wanted, stored_item_bytes};
 use evenkeel_wire::message::{self, Attempt, ConditionFailed, Delete, Found, Get, Put, Terms, Update};
 use evenkeel_wire::{DecodeError, Frame, Kind, decode, encode};
 
-/// How current a read must be.
+/// Read consistency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
-    /// Current: it sees everything acknowledged before.
+    /// Sees all previously acknowledged writes.
     Strong,
-    /// As of some moment not long ago, from the replica in the reader's zone. If the configuration names no zone and no
-    /// [`HedgePolicy`](crate::HedgePolicy), the read is current too.
+    /// May be slightly stale; served by the replica in the client's zone. Without a configured zone or
+    /// [`HedgePolicy`](crate::HedgePolicy), the read is strongly consistent.
     Eventual,
 }
 
-/// What a write makes of an item.
+/// The change that a write applies.
 #[derive(Clone, Copy, Debug)]
 pub enum Change<'a> {
-    /// The item, as [`encode_item`](evenkeel_model::encode_item) made it, takes the place of the one before.
+    /// Replaces the item with one encoded by [`encode_item`](evenkeel_model::encode_item).
     Put(&'a [u8]),
-    /// The item is removed; there need not be one.
+    /// Deletes the item, if it exists.
     Delete,
-    /// The item is changed, or made.
+    /// Updates or creates the item.
     Update {
-        /// What is changed, as [`Update::encode`](evenkeel_expression::Update::encode) made it.
+        /// The update, encoded by [`Update::encode`](evenkeel_expression::Update::encode).
         program: &'a [u8],
-        /// The key attributes, as [`encode_item`](evenkeel_model::encode_item) made them.
+        /// The key attributes, encoded by [`encode_item`](evenkeel_model::encode_item).
         key_item: &'a [u8],
     },
 }
 
-/// What a write has done.
+/// The result of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// The item before, or its outline, if it was asked for and there was one.
+    /// The old item or its outline, if requested and present.
     pub old: Option<StoredItem>,
-    /// The item now, or its outline, if it was asked for and there is one.
+    /// The new item or its outline, if requested and present.
     pub new: Option<StoredItem>,
-    /// The size by which the write is charged: that of the larger one of both items, as far as the cluster has looked at
-    /// them. Nothing if the cluster does not tell it, or if an earlier attempt has made the write.
+    /// The charged size: the larger of the old and new item, as far as the cluster read them. `None` if not reported,
+    /// or if an earlier attempt applied the write.
     pub charged_bytes: Option<u64>,
 }
 
@@ -84,14 +84,14 @@ impl<T: Transport> Caller<'_, T> {
     }
 }
 
-/// What an answer to a write holds of an item: all that was `wanted`, and the size. If nothing was wanted, there is only
-/// the size, in the form of an item.
+/// Extracts the item, if `wanted`, and its size from a write response. Otherwise the response holds only the size,
+/// encoded as an item.
 fn parted(frame: &Frame, item: Option<&[u8]>, wanted: bool) -> (Option<StoredItem>, Option<u64>) {
     (stored(frame, item.filter(|_| wanted)), item.map(stored_item_bytes))
 }
 
-/// The size by which a write is charged, from what its answer tells of both items. Whoever repeats a write is told again
-/// what was wanted, and nothing else.
+/// A write's charged size, from the old and new sizes in its response. A deduplicated retry returns only the requested
+/// values.
 fn charged_bytes(terms: &Terms<'_>, old: Option<u64>, new: Option<u64>) -> Option<u64> {
     match (terms.return_old, terms.return_new) {
         (_, Wanted::Nothing) => new.map(|new| old.unwrap_or(0).max(new)),
@@ -106,7 +106,7 @@ pub struct GetItem<'a> {
     pub table: &'a TableRow,
     /// Its encoded key.
     pub key: &'a [u8],
-    /// How current it must be.
+    /// The read consistency.
     pub consistency: Consistency,
 }
 
@@ -189,7 +189,7 @@ impl Request for WriteItem<'_> {
             let failed = decode::<ConditionFailed>(frame)?;
             let is_wanted = self.terms.return_old_on_failure;
             let (old, old_bytes) = parted(frame, failed.old.as_deref(), is_wanted);
-            // If it was wanted and did not come, there is none.
+            // If the item was requested but not returned, it does not exist.
             let charged_bytes = old_bytes.or(is_wanted.then_some(0));
             return Ok(Err(Error::ConditionFailed { old, charged_bytes }));
         }

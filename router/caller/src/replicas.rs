@@ -1,17 +1,16 @@
-//! The replicas of a partition as a caller knows them, and the one it asks first.
+//! A partition's replicas as known to a client, and the presumed leader.
 //!
-//! The catalogue does not say who leads. Callers learn it from answers and keep it here; it may be outdated. A
-//! wrong guess costs one redirect.
+//! The catalogue does not record leaders. Clients learn them from responses; a stale guess costs one redirect.
 
 use evenkeel_model::{Place, ShardId};
 use evenkeel_wire::message::NodeAddress;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A core that can be asked, and how to reach it.
+/// A shard and its network address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The core.
+    /// The shard.
     pub place: Place,
     /// `host:port`, with brackets around an IPv6 address.
     pub address: Arc<str>,
@@ -20,12 +19,12 @@ pub struct Target {
 }
 
 impl Target {
-    /// A core of one of the nodes; nothing if none of them has it.
+    /// Finds a shard among these nodes.
     pub fn find(nodes: &[NodeAddress], place: Place) -> Option<Target> {
         Target::of(nodes.iter().find(|listed| listed.id == place.node)?, place.shard)
     }
 
-    /// A core of a node, if the node has it.
+    /// A shard of this node, if it exists.
     pub fn of(node: &NodeAddress, shard: ShardId) -> Option<Target> {
         let port = node.port_base.checked_add(shard.0).filter(|_| shard.0 < node.shards)?;
         let address = match node.host.contains(':') {
@@ -42,14 +41,14 @@ impl Target {
 #[derive(Debug)]
 pub struct Replicas {
     targets: Vec<Target>,
-    /// So many of them, the first ones, hold items. The others keep the recent log only, and answer no reads.
+    /// The number of full replicas, which come first. The rest are log replicas and serve no reads.
     copies: usize,
-    /// Which of them leads, by the latest answer.
+    /// The leader's index, according to the latest response.
     first: AtomicUsize,
 }
 
 impl Replicas {
-    /// Replicas, of which the first one is guessed to lead.
+    /// Creates a replica set whose first member is the presumed leader.
     ///
     /// # Panics
     /// If there are none.
@@ -57,7 +56,7 @@ impl Replicas {
         Replicas::with_logs(targets, Vec::new())
     }
 
-    /// The same with replicas that keep the recent log only.
+    /// Creates a replica set that includes log replicas.
     ///
     /// # Panics
     /// If there are none at all.
@@ -68,30 +67,30 @@ impl Replicas {
         Replicas { targets, copies: count, first: AtomicUsize::new(0) }
     }
 
-    /// Where they are.
+    /// All replicas.
     pub fn targets(&self) -> &[Target] {
         &self.targets
     }
 
-    /// Where those are that hold items: the first ones of [`Replicas::targets`].
+    /// The full replicas: a prefix of [`Replicas::targets`].
     pub fn copies(&self) -> &[Target] {
         &self.targets[..self.copies]
     }
 
-    /// The one to ask first.
+    /// The replica to try first.
     pub fn first(&self) -> &Target {
         &self.targets[self.first.load(Ordering::Relaxed).min(self.targets.len() - 1)]
     }
 
-    /// Takes note that this one leads, if it is one of them.
+    /// Records this replica as the leader, if it is a member.
     pub fn prefer(&self, target: &Target) {
         if let Some(at) = self.targets.iter().position(|own| own.place == target.place) {
             self.first.store(at, Ordering::Relaxed);
         }
     }
 
-    /// The replica to ask: the first `usable` one, counted from [`Replicas::first`] on, or from the one behind `not`. That
-    /// one is avoided if there is another. So whoever asks one after the other comes to all of them.
+    /// Picks the first `usable` replica, starting at [`Replicas::first`] or after `not`, which is avoided if possible.
+    /// Successive calls therefore visit every replica.
     pub fn pick(&self, not: Option<&Target>, usable: impl Fn(&Target) -> bool) -> &Target {
         let left = not.and_then(|not| self.targets.iter().position(|target| target.place == not.place));
         let first = left.map_or(self.first.load(Ordering::Relaxed), |left| left + 1);
@@ -102,7 +101,7 @@ impl Replicas {
         others.clone().find(|target| usable(target)).or_else(|| others.next()).unwrap_or_else(|| self.first())
     }
 
-    /// The replica to ask when the data need not be current: one in this zone, if it is usable.
+    /// A usable replica in this zone, for eventually consistent reads.
     pub fn near(&self, zone: &str, usable: impl Fn(&Target) -> bool) -> Option<&Target> {
         self.copies().iter().find(|target| &*target.zone == zone && usable(target))
     }
@@ -116,7 +115,7 @@ impl Clone for Replicas {
 }
 
 impl PartialEq for Replicas {
-    /// The guess of who leads makes no difference.
+    /// Ignores the presumed leader.
     fn eq(&self, other: &Replicas) -> bool {
         (&self.targets, self.copies) == (&other.targets, other.copies)
     }

@@ -8,7 +8,7 @@ use evenkeel_model::limits::STORED_ITEM_BYTES_MAX;
 use evenkeel_wire::message::{LookUp, Sought};
 use evenkeel_wire::{BODY_BYTES_MAX, DecodeError, Frame};
 
-/// Most bytes of items, keys and expressions in one request. The rest of a frame is for its other fields.
+/// Maximum bytes of items, keys and expressions per request. The rest of a frame is for other fields.
 const PAYLOAD_BYTES_MAX: usize = BODY_BYTES_MAX - 64 * 1024;
 const _: () = assert!(STORED_ITEM_BYTES_MAX <= PAYLOAD_BYTES_MAX, "every item fits in a frame");
 
@@ -37,7 +37,7 @@ pub trait Request {
     fn encode_again(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
         self.encode(route, request_id, timeout_us)
     }
-    /// Decodes a reply that is neither a refusal nor a redirect.
+    /// Decodes a reply that is neither a rejection nor a redirect.
     fn read(&self, route: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError>;
 }
 
@@ -91,7 +91,7 @@ impl<'a> Destination<'a> {
 
 /// The options of one operation.
 pub struct Options<'a, T: Transport> {
-    /// When it must have ended, retries included.
+    /// The deadline, including retries.
     pub deadline: T::Instant,
     /// Its trace, if it is traced.
     pub trace: Option<&'a T::Trace>,

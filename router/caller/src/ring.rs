@@ -1,10 +1,10 @@
-//! Values in a ring. When room is needed, a hand goes round and takes the first one that nobody has used since it last
-//! came by ("second chance", Corbató, 1968). Using a value moves nothing.
+//! A CLOCK eviction ring ("second chance", Corbató, 1968). The hand evicts the first value not used since its last
+//! pass. A hit moves nothing.
 
-/// The values, by places that stay the same.
+/// Values with stable indexes.
 pub(crate) struct Ring<T> {
     places: Vec<Option<Kept<T>>>,
-    /// Places without a value.
+    /// Free slots.
     free: Vec<usize>,
     hand: usize,
 }
@@ -26,18 +26,18 @@ impl<T> Ring<T> {
         self.places.len() - self.free.len()
     }
 
-    /// How many places there are, with a value or free.
+    /// The number of slots, occupied or free.
     pub(crate) fn room(&self) -> usize {
         self.places.len()
     }
 
-    /// The values with their places.
+    /// The values with their indexes.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
         let kept = self.places.iter().enumerate();
         kept.filter_map(|(place, kept)| kept.as_ref().map(|kept| (place, &kept.value)))
     }
 
-    /// Keeps a value; returns its place.
+    /// Inserts a value and returns its index.
     pub(crate) fn insert(&mut self, value: T) -> usize {
         let kept = Some(Kept { value, is_used: false });
         match self.free.pop() {
@@ -52,12 +52,12 @@ impl<T> Ring<T> {
         }
     }
 
-    /// Looks at a value without using it.
+    /// Returns a value without marking it used.
     pub(crate) fn get(&self, place: usize) -> &T {
         &self.places[place].as_ref().expect(KNOWN).value
     }
 
-    /// Takes note that a value is used.
+    /// Marks a value as used.
     pub(crate) fn touch(&mut self, place: usize) {
         self.places[place].as_mut().expect(KNOWN).is_used = true;
     }
@@ -67,8 +67,7 @@ impl<T> Ring<T> {
         self.places[place].take().expect(KNOWN).value
     }
 
-    /// The place of the value that should make room. The hand passes over free places one by one, so this is quick only if
-    /// there are few.
+    /// The index of the value to evict. The hand scans free slots, so this is fast only if there are few.
     ///
     /// # Panics
     /// If there is none.

@@ -1,34 +1,34 @@
-//! A partition, the range it owns, and where it is: all that a request must know of it.
+//! Routes: a partition's key range and replica addresses.
 
 use crate::replicas::{Replicas, Target};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Place, TableId};
 use evenkeel_wire::message::{Sought, Whereabouts, Word};
 
-/// A partition, the range it owns, and where it is.
+/// A partition, its key range and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The table.
     pub table: TableId,
     /// The partition.
     pub partition: PartitionId,
-    /// Its generation, which requests name.
+    /// Its generation, sent with each request.
     pub generation: Generation,
-    /// Counts the changes of its members; 0 if only the catalogue has said where they are.
+    /// The membership version; 0 if the route comes only from the catalogue.
     pub version: u32,
-    /// The ballot of its leader; 0 if none has said anything.
+    /// The leader's ballot; 0 if no leader has reported.
     pub ballot: Ballot,
-    /// The least encoded key that it owns.
+    /// The inclusive lower bound, encoded.
     pub lower: Vec<u8>,
-    /// The least encoded key behind it; nothing for the last partition.
+    /// The exclusive upper bound, encoded; `None` for the last partition.
     pub upper: Option<Vec<u8>>,
     /// Where its replicas are.
     pub replicas: Replicas,
 }
 
 impl Route {
-    /// The route to a partition. `find` knows where cores are; replicas on those that it does not know are left out.
-    /// Nothing if none is left, or if the partition owns no keys.
+    /// Builds a route, omitting replicas whose address `find` cannot resolve. Returns `None` if none remain or the key
+    /// range is empty.
     pub fn new(told: Whereabouts, mut find: impl FnMut(Place) -> Option<Target>) -> Option<Route> {
         let Whereabouts { table, lower, upper, word, copies, logs } = told;
         let Word { partition, generation, version, ballot } = word;
@@ -42,7 +42,7 @@ impl Route {
         Some(Route { table, partition, generation, version, ballot, lower, upper, replicas })
     }
 
-    /// As [`Route::new`], by the word of the catalogue.
+    /// Like [`Route::new`], from a catalogue row.
     pub fn of_row(row: PartitionRow, find: impl FnMut(Place) -> Option<Target>) -> Option<Route> {
         let that_keep = |kind: MemberKind| -> Vec<Place> {
             row.replicas.iter().filter(|seat| seat.kind == kind).map(|seat| seat.place).collect()
@@ -54,7 +54,7 @@ impl Route {
         Route::new(Whereabouts { table, lower, upper, word, copies, logs }, find)
     }
 
-    /// How new this is.
+    /// The route version.
     pub fn word(&self) -> Word {
         let Route { partition, generation, version, ballot, .. } = *self;
         Word { partition, generation, version, ballot }

@@ -1,11 +1,11 @@
-//! Counters of a client: plain atomics, added to on the path of requests and read by anyone.
+//! Client counters: plain atomics, incremented on the request path and readable from any thread.
 
 use crate::error::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),*; $($(#[$hedge_doc:meta])* $hedge_name:ident),* $(,)?) => {
-        /// What a client has done since it connected.
+        /// A client's counters since it connected.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct ClientStatistics {
             $($(#[$doc])* pub $name: u64,)*
@@ -38,10 +38,10 @@ macro_rules! counters {
     };
 }
 
-// Behind the semicolon stands what `by_name` leaves out: routers make a metric of each of the others, and never hedge.
+// `by_name` omits the counters after the semicolon: routers export the others as metrics, and never hedge.
 counters!(
-    /// Requests begun, each counted once whatever its number of attempts. A range counts as one request
-    /// for each page of each partition; readings of the catalogue are counted separately.
+    /// Requests started, excluding retries. A range read counts once per page per partition; catalogue reads are
+    /// counted separately.
     requests,
     /// Attempts after the first.
     retries,
@@ -53,35 +53,35 @@ counters!(
     connections_failed,
     /// Frames from nodes that were malformed; each ends its connection.
     malformed_frames,
-    /// Answers that arrived when nobody was waiting for them any more.
+    /// Responses that arrived after the caller stopped waiting.
     late_answers,
-    /// Readings of rows of the catalogue.
+    /// Catalogue reads.
     catalogue_reads,
     /// Look-ups of tables and partitions, one for each request for items.
     lookups,
     /// Requests that had to wait for their look-up.
     lookup_misses,
-    /// Requests that reached the wrong node and were told the right one.
+    /// Requests that were redirected to the right node.
     routes_mended,
     /// Requests that failed because the cluster was too busy or full.
     errors_overloaded,
-    /// Requests that failed because their time was up.
+    /// Requests that timed out.
     errors_expired,
     /// Writes whose outcome is unknown.
     errors_outcome_unknown,
     /// Requests that failed because the cluster could not be reached.
     errors_unavailable,
-    /// Requests that were refused because of what they asked for.
+    /// Requests rejected with a client error.
     errors_refused,
-    /// Requests that failed by a fault of Evenkeel.
+    /// Requests that failed with an internal error.
     errors_internal;
-    /// Gets that were sent to a second replica, too.
+    /// Gets hedged to a second replica.
     hedges,
-    /// Those that the second replica has answered.
+    /// Hedged gets that the second replica won.
     hedges_won,
 );
 
-/// A number that only rises.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 

@@ -1,21 +1,20 @@
 //! Idempotency tokens, so that a retried write is applied once.
 //!
-//! A client is one session; its writes are numbered. Each write also carries the least number whose answer
-//! has not arrived; the cluster forgets the outcomes of lower ones.
+//! A client is one session, with numbered writes. Each write also carries the lowest number still awaiting a response,
+//! and the cluster discards the outcomes of lower ones.
 
 use crate::lock;
 use evenkeel_wire::message::WriteToken;
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
-/// The writes of a client that are under way.
+/// Tracks a client's in-flight writes.
 pub struct Tokens {
     session: u128,
     window: Mutex<Window>,
 }
 
-/// The numbers from `lowest` on, and which of them are answered. It reaches from the oldest write under way
-/// to the newest, so the time limit of operations bounds its length.
+/// Completion flags from `lowest`, the oldest in-flight write, to the newest. The operation timeout bounds its length.
 struct Window {
     lowest: u64,
     answered: VecDeque<bool>,
@@ -30,7 +29,7 @@ pub struct TokenGuard<'a> {
 impl Tokens {
     /// `session` must be unique among all clients.
     pub fn new(session: u128) -> Tokens {
-        // Begins at 1, because 0 stands for a session that does not track its answers.
+        // Starts at 1: 0 means that a session does not track responses.
         Tokens { session, window: Mutex::new(Window { lowest: 1, answered: VecDeque::new() }) }
     }
 

@@ -1,88 +1,87 @@
-//! The steps of a transaction over several groups of items, each in a partition of its own: who is asked what next, and
-//! what has become of it all.
+//! The two-phase commit state machine, over groups of items that each belong to one partition.
 //!
-//! | step | when | because |
+//! | step | when | purpose |
 //! |---|---|---|
-//! | open | first | a partition that has prepared items and hears no more asks this row what became of them |
-//! | prepare | then all groups at once | each says whether its actions can be made, and locks its items |
-//! | decide | when all are ready | this one write decides, whoever else wants to |
-//! | finish | then all groups at once | they write what they have prepared, or drop it |
-//! | close | when all are done | nobody asks for the row any more |
+//! | open | first | writes the ledger row that a prepared partition consults if no decision arrives |
+//! | prepare | next, all groups in parallel | each validates its actions and locks its items |
+//! | decide | when all are prepared | one write decides the outcome, even in a race with recovery |
+//! | finish | next, all groups in parallel | each applies or discards its prepared writes |
+//! | close | when all have finished | deletes the row |
 //!
-//! A single group writes at once what it would prepare, and needs no row.
+//! A single group commits in one phase and needs no row.
 
 use evenkeel_model::catalogue::duties::ledger::State;
 use evenkeel_wire::message::PreparedState;
 use std::mem;
 
-/// A transaction of which somebody carries out the steps.
+/// The state of a transaction. The caller executes its steps.
 #[derive(Clone, Debug)]
 pub struct Transaction {
-    /// What each group has answered.
+    /// Each group's response.
     said: Vec<Option<Heard>>,
-    /// What can be done and was not named.
+    /// Runnable steps not yet handed out.
     next: Vec<Step>,
-    /// How many groups have not written yet what was decided.
+    /// Groups that have not applied the decision yet.
     unfinished: usize,
-    /// Whether one of them may never have heard of it.
+    /// Whether a group may have missed the decision.
     is_left: bool,
     verdict: Option<Verdict>,
 }
 
-/// What is to be done. Steps that are known together may be done side by side.
+/// A step to execute. Steps returned together can run concurrently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Write its row in the ledger, as pending.
     Open,
-    /// Have a group prepared.
+    /// Prepare a group.
     Prepare(usize),
-    /// Write into its row that it is committed, if the row is still pending.
+    /// Mark the row committed, if it is still pending.
     Decide,
-    /// Have a group carry out the decision: commit or not.
+    /// Send a group the decision: commit or abort.
     Finish(usize, bool),
     /// Delete its row.
     Close,
 }
 
-/// How a step has ended.
+/// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// It is done.
+    /// The step succeeded.
     Done,
-    /// What a group says.
+    /// A group's prepare response.
     Prepared(PreparedState),
-    /// Whether the row says that it is committed. After a lost answer, see [`Heard::of_row`].
+    /// Whether the row is marked committed. After a lost response, see [`Heard::of_row`].
     Decided(bool),
-    /// Nobody knows whether it was done.
+    /// The outcome is unknown.
     Lost,
-    /// It was not done, and will not be.
+    /// The step definitely had no effect.
     Refused,
 }
 
-/// What has become of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// All is written.
+    /// Committed.
     Committed,
-    /// The same request was carried out before.
+    /// The same request was already committed.
     Before,
-    /// A request of the same name was, and had other actions.
+    /// A different request with the same token was committed.
     OtherRequest,
-    /// A request of the same name is under way.
+    /// A request with the same token is in progress.
     InProgress,
-    /// Nothing is written; groups have said why.
+    /// Aborted; the groups reported why.
     Refused,
-    /// Nothing is written: it has to be tried again with a greater time.
+    /// Aborted; retry with a later timestamp.
     OtherTime,
-    /// Nothing is written: it has to be tried again in other groups.
+    /// Aborted; regroup the items and retry.
     Apart,
-    /// It may be written or not.
+    /// May or may not have committed.
     Unknown,
 }
 
 impl Heard {
-    /// What became of a decision whose answer was lost, by the state in the row; nothing if it has to be written again. If
-    /// the row is gone, it was committed and others have finished: whoever cancels leaves the row.
+    /// Recovers a decision whose response was lost from the row's state; `None` if it must be written again. A missing
+    /// row means that it committed and recovery finished it, since cancelling leaves the row in place.
     pub fn of_row(state: Option<State>) -> Option<Heard> {
         match state {
             Some(State::Pending) => None,
@@ -93,7 +92,7 @@ impl Heard {
 }
 
 impl Transaction {
-    /// One with so many groups, none of which has heard of it.
+    /// Creates a transaction with this many groups.
     ///
     /// # Panics
     /// If there are none.
@@ -109,18 +108,18 @@ impl Transaction {
         }
     }
 
-    /// What can be done now, and was not named before. If nothing is under way and there is nothing, it is over.
+    /// Returns the newly runnable steps. The transaction is over when there are none and none is in flight.
     pub fn steps(&mut self) -> Vec<Step> {
         mem::take(&mut self.next)
     }
 
-    /// Hears how a step has ended.
+    /// Handles the result of a step.
     pub fn hear(&mut self, step: Step, heard: Heard) {
         match step {
             Step::Open if heard == Heard::Done => self.next = self.all_groups(Step::Prepare),
             Step::Open => {
                 self.verdict = Some(Verdict::Refused);
-                // If the answer was lost, the row may be there.
+                // If the response was lost, the row may exist.
                 self.next = if heard == Heard::Lost { vec![Step::Close] } else { Vec::new() };
             }
             Step::Prepare(group) => {
@@ -138,12 +137,12 @@ impl Transaction {
                     self.end_commit();
                 }
             }
-            // Whoever has not heard that it is cancelled asks the ledger.
+            // A partition that misses the abort consults the ledger.
             Step::Finish(_, false) | Step::Close => {}
         }
     }
 
-    /// What has become of it, as soon as that is sure. There may be steps left.
+    /// The outcome, once it is certain. Steps may remain.
     pub fn verdict(&self) -> Option<Verdict> {
         self.verdict
     }
@@ -165,7 +164,7 @@ impl Transaction {
                 let waiting = said.iter().enumerate().filter(|(_, heard)| may_wait(heard));
                 self.next = waiting.map(|(group, _)| Step::Finish(group, false)).collect();
                 if !is_alone {
-                    // Nobody was asked to decide, so nobody takes a missing row for a commit.
+                    // No decision was sent, so a missing row cannot be mistaken for a commit.
                     self.next.push(Step::Close);
                 }
             }
@@ -178,13 +177,13 @@ impl Transaction {
             return;
         }
         self.verdict = Some(match heard {
-            // Somebody had waited too long for the decision, and has cancelled it.
+            // Recovery timed out waiting for the decision and cancelled the transaction.
             Heard::Decided(_) => Verdict::OtherTime,
             Heard::Refused => Verdict::Refused,
             Heard::Done | Heard::Prepared(_) | Heard::Lost => Verdict::Unknown,
         });
         if self.verdict != Some(Verdict::Unknown) {
-            // The row stays: a late copy of the decision must find it.
+            // Keep the row: a delayed duplicate of the decision must find it.
             self.next = self.all_groups(|group| Step::Finish(group, false));
         }
     }
@@ -199,8 +198,8 @@ impl Transaction {
     }
 }
 
-/// Why nothing can be written, if that is so. Each line counts only if there is none above it: whether a request was carried
-/// out before is sure only when every group has said that it is not under way there.
+/// The reason to abort, if any. The checks are in priority order: a request is known to be already committed only when
+/// no group reports it in progress.
 fn refusal(said: &[Heard]) -> Option<Verdict> {
     use PreparedState::{Apart, Before, InProgress, OtherRequest, OtherTime, Ready};
     let has = |state| said.contains(&Heard::Prepared(state));
@@ -229,7 +228,7 @@ mod tests {
         Heard::Prepared(state)
     }
 
-    /// Has groups answer in this order; yields the verdict and the steps that follow.
+    /// Applies responses in this order, and returns the verdict and next steps.
     fn answered(answers: [(usize, Heard); 3]) -> (Option<Verdict>, Vec<Step>) {
         let mut transaction = Transaction::new(3);
         assert_eq!(transaction.steps(), [Step::Open]);
@@ -307,7 +306,7 @@ mod tests {
         }
     }
 
-    /// Lets every step that is under way end next, in every way, up to the end. `past` is what has happened.
+    /// Explores every order and result of the in-flight steps. `past` is the history so far.
     fn walk(mut transaction: Transaction, mut open: Vec<Step>, past: &mut Vec<(Step, Heard)>) -> usize {
         let new = transaction.steps();
         new.iter().for_each(|step| check(*step, past));

@@ -17,7 +17,7 @@ pub enum LookupMode<L> {
     Usual,
     /// The same server, after it has caught up with the catalogue's list of tables.
     Consistent,
-    /// Sent along with a request on this link: to the same core if that is a metadata server.
+    /// Sent along with a request on this link: to the same shard if that is a metadata server.
     Piggyback(L, Effect),
     /// Any server but this one, or but the usual one, whose reply did not help.
     OtherThan(Option<L>),
@@ -36,7 +36,7 @@ pub trait Transport {
     type Instant: Copy + Ord + Add<Duration, Output = Self::Instant> + Sub<Output = Duration>;
     /// The error of a timeout.
     type Elapsed;
-    /// A handle to one core, connected or not.
+    /// A handle to one shard, connected or not.
     type Link;
     /// A look-up in flight. Dropping it does not cancel it.
     type Lookup;
@@ -65,15 +65,15 @@ pub trait Transport {
         future: F,
     ) -> impl Future<Output = Result<F::Output, Self::Elapsed>>;
 
-    /// The address of a core, if known.
+    /// The address of a shard, if known.
     fn address(&self, place: Place) -> Option<Target>;
-    /// The link to a core.
+    /// The link to a shard.
     fn link(&self, target: &Target) -> Self::Link;
-    /// The core that a link leads to.
+    /// The shard that a link leads to.
     fn peer(link: &Self::Link) -> &Target;
     /// False for a while after [`suspect`](Self::suspect).
     fn is_usable(&self, target: &Target) -> bool;
-    /// Records that a core is unreachable, so that other replicas are tried first.
+    /// Records that a shard is unreachable, so that other replicas are tried first.
     fn suspect(&self, link: &Self::Link);
     /// Sends the frame that `encode` makes from a request id, and returns the reply or why the connection failed. `sent`
     /// must become true before the first byte can arrive.

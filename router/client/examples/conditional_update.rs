@@ -1,5 +1,4 @@
-//! Two ships want the same berth at the same moment. A condition lets one of them have it, and tells the other one who
-//! was first.
+//! Two ships claim the same berth concurrently. A condition lets one succeed, and the other learns which ship won.
 //!
 //! ```sh
 //! evenkeel dev                                                # in another terminal
@@ -16,7 +15,7 @@ struct Taken {
     visits: u32,
 }
 
-/// Takes a free berth for a ship; says who has it now.
+/// Claims a berth if it is free, and returns its occupant.
 async fn take(berths: &Items, number: u32, ship: &str) -> Result<Taken, Box<dyn std::error::Error>> {
     let update = berths.update(("Hull", number)).set("ship", ship).add("visits", 1);
     let is_free = attribute("ship").is_missing().or(attribute("ship").equals(ship));
@@ -42,7 +41,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     assert_eq!(meteor.ship, aurora.ship, "both are told the same");
     println!("one ship has the berth, after {} visit", meteor.visits.min(aurora.visits));
 
-    // Whoever leaves makes room for the next one.
+    // Release the berth for the next ship.
     berths.update(("Hull", 7)).remove("ship").await?;
     let next = take(&berths, 7, "Evenkeel").await?;
     println!("{} has it now, after {} visits", next.ship, next.visits);

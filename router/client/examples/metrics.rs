@@ -1,4 +1,4 @@
-//! What a client knows of its own requests: their latencies by kind, and what it has counted.
+//! Prints a client's latencies by operation, and its counters.
 //!
 //! ```sh
 //! evenkeel dev                                                # in another terminal

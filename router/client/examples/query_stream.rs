@@ -30,7 +30,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     batch.await?;
 
-    // High waves before noon, the latest first. Pages are read as the items are taken.
+    // High waves before noon, latest first. Pages are fetched on demand.
     let morning = client.items("waves").query("Dogger").sort(SortCondition::less_than(12 * 60)).reverse();
     let mut high = morning.filter(attribute("metres").at_least(4.8)).limit(5).stream();
     while let Some(item) = high.next().await {

@@ -1,4 +1,4 @@
-//! Writes an item, updates it on a condition, and reads what one partition key has.
+//! Puts an item, updates it conditionally, and queries a partition key.
 //!
 //! ```sh
 //! evenkeel dev                                                # in another terminal

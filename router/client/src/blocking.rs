@@ -32,11 +32,11 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-/// How long connections have to tell the nodes that they end.
+/// Grace period for connections to notify nodes that they are closing.
 const FAREWELL: Duration = Duration::from_millis(100);
 
-/// A client whose requests are waited for. Clones share its connections, which end with the last one, whatever else was
-/// made from it.
+/// A blocking client. Clones share connections, which close when the last clone is dropped, even if derived handles
+/// remain.
 #[derive(Clone)]
 pub struct Client {
     // Dropped first, so that its connections end while they are still driven.
@@ -61,7 +61,7 @@ impl Driver {
         let (wanted, unwanted) = oneshot::channel();
         let run = move || {
             runtime.block_on(async {
-                // Nobody ever sends anything.
+                // Nothing is ever sent.
                 let _ = unwanted.await;
                 sleep(FAREWELL).await;
             });
@@ -80,17 +80,17 @@ impl Client {
         Ok(Client::connect(ClientConfig::from_file(path.as_ref())?)?)
     }
 
-    /// As [`crate::Client::connect`].
+    /// Like [`crate::Client::connect`].
     ///
     /// # Errors
-    /// Those of the same method there; [`Error::Unavailable`] if this machine has no room for a thread.
+    /// Those of the async method; [`Error::Unavailable`] if a thread cannot be spawned.
     pub fn connect(config: ClientConfig) -> Result<Client, Error> {
         let driver = Driver::start()?;
         let client = driver.runtime.block_on(crate::Client::connect(config))?;
         Ok(Client { client, driver: Arc::new(driver) })
     }
 
-    /// Carries a request out, or any other future, on this thread; returns its result.
+    /// Blocks this thread on a request or any other future.
     ///
     /// # Panics
     /// If it is called by async code, which must not block.

@@ -1,4 +1,4 @@
-//! The client: what its clones share, and its beginning and end.
+//! The client's shared state, startup and shutdown.
 
 use crate::admin::user_cache::{Mirror, run_asker, run_follower};
 use crate::api::streams::FeedShard;
@@ -28,25 +28,26 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 
-/// A client of one cluster. Clones share connections, and what they have learnt of tables and partitions; when the last
-/// one is dropped, its tasks and connections end.
+/// A client of one cluster. Clones share connections and the route cache. Dropping the last clone stops its tasks and
+/// connections.
 ///
-/// Every operation ends within [`ClientConfig::timeout`], or as [`Client::within`] says, retries included. Dropping the
-/// future of an operation abandons the answer: a write that was sent may still happen.
+/// Every operation, including retries, ends within [`ClientConfig::timeout`] or the timeout given to
+/// [`Client::within`]. Dropping an operation's future discards the response: a write that was sent may still be
+/// applied.
 #[derive(Clone)]
 pub struct Client {
     owner: Arc<Owner>,
-    /// What follows the requests for items, if anything does.
+    /// The trace that records item requests, if any.
     pub(crate) trace: Option<Arc<Trace>>,
-    /// How long operations may take, if not as long as the configuration says.
+    /// Overrides the configured timeout.
     patience: Option<Patience>,
-    /// What was looked up for the next request.
+    /// The route prefetched for the next request.
     pub(crate) prefetched: Option<Arc<PrefetchedRoute>>,
-    /// Whether metadata servers must be sure of the tables that they tell.
+    /// Whether table look-ups must be consistent.
     pub(crate) is_sure: bool,
 }
 
-/// Why [`Client::from_file`] has made no client.
+/// An error from [`Client::from_file`].
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The file, or one that it names, cannot be used.
@@ -57,12 +58,12 @@ pub enum ConnectError {
     Cluster(#[from] Error),
 }
 
-/// How long operations may take.
+/// A timeout override.
 #[derive(Clone, Copy)]
 enum Patience {
-    /// Each of them so long.
+    /// A timeout per operation.
     Each(Duration),
-    /// All of them until this moment, because they are parts of one request.
+    /// A deadline shared by all operations of one request.
     Until(Instant),
 }
 
@@ -93,8 +94,7 @@ pub(crate) struct Inner {
 }
 
 impl Client {
-    /// Finds the cluster that a file describes: the `client.toml` that `evenkeel dev` and `evenkeel init` write, or the
-    /// directory in which it lies.
+    /// Connects using the `client.toml` written by `evenkeel dev` or `evenkeel init`, or the directory containing it.
     ///
     /// # Errors
     /// A file that cannot be used, by its path; and those of [`Client::connect`].
@@ -160,37 +160,34 @@ impl Client {
         Client { owner, trace: None, patience: None, prefetched: None, is_sure: false }
     }
 
-    /// Finds the client again, as long as one of its clones is there.
+    /// A weak handle that returns the client while any clone exists.
     pub(crate) fn weak(&self) -> impl Fn() -> Option<Client> + Send + use<> {
         let owner = Arc::downgrade(&self.owner);
         move || owner.upgrade().map(Client::of)
     }
 
-    /// A client of the same connections, each of whose operations may take this long, retries included. It costs next to
-    /// nothing, so it may be made for a single request.
+    /// A clone with this timeout per operation, including retries. Cheap enough to create per request.
     pub fn within(&self, timeout: Duration) -> Client {
         Client { patience: Some(Patience::Each(timeout)), ..self.clone() }
     }
 
-    /// A client of the same connections for the parts of one request. All of them together may take as long as one operation
-    /// that begins now.
+    /// A clone whose operations share the deadline of one operation starting now.
     pub fn for_one_request(&self) -> Client {
         self.until(self.deadline())
     }
 
-    /// A client of the same connections for the parts of one request, which must have ended by then.
+    /// A clone whose operations share this deadline.
     pub(crate) fn until(&self, deadline: Instant) -> Client {
         Client { patience: Some(Patience::Until(deadline)), ..self.clone() }
     }
 
-    /// A client of the same connections whose requests are not followed: for what goes on when a request is answered. That
-    /// has time of its own.
+    /// An untraced clone with its own timeout, for work that continues after a response.
     pub fn untraced(&self) -> Client {
         let patience = self.patience.filter(|patience| matches!(patience, Patience::Each(_)));
         Client { trace: None, patience, ..self.clone() }
     }
 
-    /// When an operation that begins now must have ended.
+    /// The deadline of an operation starting now.
     pub(crate) fn deadline(&self) -> Instant {
         let timeout = match self.patience {
             Some(Patience::Until(deadline)) => return deadline,
@@ -200,34 +197,32 @@ impl Client {
         Instant::now() + timeout.min(TIMEOUT_MAX)
     }
 
-    /// How a request that begins now is to be carried out.
+    /// The options of a request starting now.
     pub(crate) fn options(&self) -> Options<'_, Inner> {
         let (trace, prefetched) = (self.trace.as_deref(), self.prefetched.as_deref());
         Options { deadline: self.deadline(), trace, prefetched }
     }
 
-    /// What the client has done so far.
+    /// The client's counters.
     pub fn statistics(&self) -> ClientStatistics {
         self.inner().state.counters.snapshot()
     }
 
-    /// How long operations on items have taken so far, by kind; kinds that there were none of are left out.
+    /// Item operation latencies by kind, omitting unused kinds.
     pub fn latencies(&self) -> Vec<OperationLatencies> {
         self.inner().timing.latencies()
     }
 
-    /// Ends the client and all its clones in order: new operations fail with [`Error::Closed`], those under way end, which
-    /// takes no longer than they may, and then the client is closed. What consists of several operations, such as a scan
-    /// of many pages, may fail between two of them. Before that, a client with [`ClientConfig::tells_as`] tells for up to a
-    /// second what the cluster does not know yet.
+    /// Shuts down the client and all clones gracefully: new operations fail with [`Error::Closed`], and those in flight
+    /// complete or time out. Multi-operation work, such as a paged scan, may fail between operations. A client with
+    /// [`ClientConfig::tells_as`] first spends up to a second reporting availability.
     pub async fn finish(&self) {
         self.tell_the_rest().await;
         self.inner().under_way.end().await;
         self.close().await;
     }
 
-    /// Closes the client and all its clones, and waits until the nodes have been told. Operations under
-    /// way fail.
+    /// Closes the client and all clones, and waits until the nodes are notified. In-flight operations fail.
     pub async fn close(&self) {
         self.owner.end();
         self.inner().links.dialer().endpoint().closed().await;
@@ -251,7 +246,7 @@ impl Inner {
 
     /// Finds the cluster and its metadata servers.
     async fn begin(&self) -> Result<(), Error> {
-        // Seeds that do not answer may take longer than a row does.
+        // Unresponsive seeds may take longer than the timeout for reading a row.
         self.catalogue(None).await?;
         let leader = self.find_leader(Instant::now() + CATALOGUE_READ_TIMEOUT).await?;
         self.find_servers(leader.version).await;
@@ -265,7 +260,7 @@ impl Inner {
     }
 }
 
-/// How many operations are under way, and whether more may begin.
+/// Counts in-flight operations, and rejects new ones during shutdown.
 #[derive(Default)]
 pub(crate) struct UnderWay {
     count: AtomicUsize,
@@ -273,22 +268,22 @@ pub(crate) struct UnderWay {
     none_left: Notify,
 }
 
-/// An operation that is under way until this is dropped.
+/// A guard for one in-flight operation.
 pub(crate) struct Begun<'a>(&'a UnderWay);
 
 impl UnderWay {
-    /// An operation begins.
+    /// Registers an operation.
     ///
     /// # Errors
     /// [`Error::Closed`] if no more may begin.
     pub(crate) fn begin(&self) -> Result<Begun<'_>, Error> {
-        // It is counted before it looks. So `end` waits for it, or it sees that it may not begin.
+        // Increment before checking, so that either `end` waits for the operation or the operation sees the shutdown.
         self.count.fetch_add(1, Ordering::SeqCst);
         let begun = Begun(self);
         if self.is_ending.load(Ordering::SeqCst) { Err(Error::Closed) } else { Ok(begun) }
     }
 
-    /// Lets no more operations begin, and waits for those under way.
+    /// Rejects new operations and waits for those in flight.
     async fn end(&self) {
         self.is_ending.store(true, Ordering::SeqCst);
         loop {
@@ -324,9 +319,9 @@ impl Drop for Owner {
     }
 }
 
-/// The dialer that makes connections as a configuration says.
+/// Creates a dialer from a configuration.
 pub(crate) fn dialer(config: &ClientConfig, counters: Arc<Counters>) -> Result<Dialer, Error> {
-    // What no connection can use is refused now.
+    // Reject an unusable TLS configuration early.
     quic_config(config.tls.get()).map_err(Error::invalid)?;
     let endpoint = Endpoint::bind(counters.clone())
         .map_err(|error| Error::Unavailable { message: format!("cannot open a UDP socket: {error}") })?;

@@ -6,33 +6,32 @@ use evenkeel_caller::{BudgetPolicy, HedgePolicy, RetryPolicy};
 use evenkeel_model::ClusterId;
 use std::time::Duration;
 
-/// How to reach a cluster and how patient to be with it.
+/// Connection, timeout and retry settings.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// Addresses (`host:port`) of shard 0 of one or more nodes; any one that answers is enough. The admin endpoint of a
-    /// router will do, too: `http://host:port`, or `http://name:pass@host:port` if it asks who one is.
+    /// Addresses (`host:port`) of shard 0 of one or more nodes; one reachable seed is enough. A router's admin endpoint
+    /// also works: `http://host:port`, or `http://name:password@host:port` if it requires authentication.
     pub seeds: Vec<String>,
-    /// Whom to trust and how to prove oneself.
+    /// The trusted CA and the client certificate.
     pub tls: ClientTls,
-    /// The cluster wanted; if this is nothing, the one that the seeds belong to.
+    /// The expected cluster; `None` accepts that of the seeds.
     pub cluster: Option<ClusterId>,
-    /// The availability zone of the application: reads that need not be current go to a replica there. If
-    /// this is nothing, leaders answer them too.
+    /// The application's availability zone, whose replicas serve eventually consistent reads. If `None`, leaders serve
+    /// them.
     pub zone: Option<String>,
     /// How long one operation may take, retries included.
     pub timeout: Duration,
-    /// How often and how fast one operation is tried again.
+    /// Retry limits and backoff per operation.
     pub retry: RetryPolicy,
-    /// How many retries all operations together may cost.
+    /// The retry budget shared by all operations.
     pub retry_budget: BudgetPolicy,
-    /// When eventually consistent gets are sent to a second replica, too. If this is nothing, they never are.
+    /// When to hedge eventually consistent gets; `None` disables hedging.
     pub hedge: Option<HedgePolicy>,
-    /// Most partitions whose places the client remembers. With 0 it remembers none, and no tables either: each request
-    /// waits until a metadata server has told both.
+    /// Maximum cached routes. With 0, tables are not cached either, and every request waits for a metadata server.
     pub cached_routes: usize,
     /// Whether to keep a list of all users of the API, which programs that verify requests need.
     pub follow_users: bool,
-    /// The name under which the client tells the cluster how available it was to the application; nothing if it does not.
+    /// The name under which the client reports observed availability; `None` disables reporting.
     pub tells_as: Option<String>,
 }
 

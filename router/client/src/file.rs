@@ -1,4 +1,4 @@
-//! The file that tells a native client where a cluster is and how to prove itself: `client.toml`.
+//! `client.toml`: a native client's seeds and credentials.
 //!
 //! ```toml
 //! seeds = ["127.0.0.1:7101"]
@@ -11,14 +11,14 @@
 //! key = "certs/client.key"
 //! ```
 //!
-//! Paths are relative to the file. Unknown keys are refused. This module writes nothing.
+//! Paths are relative to the file. Unknown keys are rejected. This module only reads.
 
 use crate::{ClientConfig, ClientTls, tls};
 use evenkeel_model::ClusterId;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// What the file is called where `evenkeel` writes it.
+/// The default file name.
 const FILE: &str = "client.toml";
 
 /// The configuration of a native client.
@@ -30,13 +30,13 @@ pub struct ClientFile {
     /// 32 hexadecimal digits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
-    /// The file with the key under which the secrets of users are sealed.
+    /// The key file that encrypts user secrets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
-    /// The name under which the application tells how available the cluster was, as in [`ClientConfig::tells_as`].
+    /// The name for availability reports, as in [`ClientConfig::tells_as`].
     #[serde(default, skip_serializing_if = "Option::is_none", alias = "report_as")]
     pub tells_as: Option<String>,
-    /// How it proves itself.
+    /// The TLS credentials.
     pub tls: TlsFiles,
 }
 
@@ -44,7 +44,7 @@ pub struct ClientFile {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsFiles {
-    /// Certificate of the cluster's authority.
+    /// The cluster's CA certificate.
     pub ca: PathBuf,
     /// The client's certificate.
     pub certificate: PathBuf,
@@ -63,10 +63,10 @@ pub enum ClientFileError {
     Read {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// Not TOML, or not these keys.
+    /// Invalid TOML or unexpected keys.
     #[error("{path}: {reason}", path = path.display())]
     Syntax {
         /// The file.
@@ -74,7 +74,7 @@ pub enum ClientFileError {
         /// Where and why.
         reason: String,
     },
-    /// No address to begin with.
+    /// The seed list is empty.
     #[error("{path}: seeds is empty; it needs at least one \"host:port\"", path = path.display())]
     NoSeeds {
         /// The file.
@@ -85,7 +85,7 @@ pub enum ClientFileError {
     Cluster {
         /// The file.
         path: PathBuf,
-        /// What stands there.
+        /// The invalid value.
         text: String,
     },
     /// The certificates cannot be used.

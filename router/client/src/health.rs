@@ -22,11 +22,11 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of the cluster and its problems.
 ///
-/// Earlier versions count lagging replicas as copies. While such a node runs, a claim that every partition has three copies
-/// is checked against the replicas themselves, so that a rolling upgrade or rollback can rely on it.
+/// Earlier versions count lagging replicas as copies. While such a node runs, a claim that every partition has three
+/// copies is checked against the replicas themselves, so that a rolling upgrade or rollback can rely on it.
 ///
 /// # Errors
-/// Those of reads.
+/// Read errors.
 pub async fn describe(client: &Client) -> Result<ClusterHealth, Error> {
     let mut health = match client.inner().call(&Control(&DescribeHealth {}), client.deadline()).await {
         // The catalogue's leader does not know the request.

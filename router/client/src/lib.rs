@@ -1,7 +1,7 @@
-//! The client library: an application's way to a cluster, by QUIC straight to the core that owns the key.
+//! The native client, which sends requests over QUIC directly to the shard that owns the key.
 //!
-//! [`Client`] finds the cluster by any node's address. It asks a metadata server with each request where the partition is,
-//! remembers the answers, and speaks to each shard over one connection.
+//! [`Client`] discovers the cluster from any node's address. It sends a route look-up with every request, caches the
+//! results, and keeps one connection per shard.
 //!
 //! ```no_run
 //! use evenkeel_client::{Client, attribute};
@@ -14,31 +14,31 @@
 //! # }
 //! ```
 //!
-//! It has three levels. All types that they take are here, so a program needs no other crate.
+//! The API has three levels. All their types are exported here, so no other crate is needed.
 //!
-//! | level | begins with | for |
+//! | level | entry points | for |
 //! |---|---|---|
-//! | items | [`Client::items`], [`Client::batch`], [`Client::transaction`] | programs with types of their own |
-//! | attributes | [`Client::get`], [`Client::put`], [`Client::query`], … | programs that learn what items hold when they read them |
+//! | items | [`Client::items`], [`Client::batch`], [`Client::transaction`] | programs with their own types |
+//! | attributes | [`Client::get`], [`Client::put`], [`Client::query`], … | dynamically typed items |
 //! | encoded | [`Client::get_encoded`], [`Client::write_encoded`], … | programs that encode keys, items and conditions themselves |
 //!
-//! What the last level encodes is in [`model`] and [`expression`].
+//! The encodings are in [`model`] and [`expression`].
 //!
-//! **Dropping a future** abandons the answer, nothing else: what was sent is carried out.
+//! **Dropping a future** only discards the response: a request that was sent still runs.
 //!
-//! | future | when it is dropped |
+//! | future | effect of dropping it |
 //! |---|---|
-//! | of reads | nothing is lost but the answer |
-//! | of [`ItemStream::next`] | the next call goes on where this one was |
-//! | of writes, also of tables | the write may be made or not |
-//! | of a [`Batch`] | each write that has begun may be made or not; the others are not made |
-//! | of a [`Transaction`] | all of it may be made or nothing; its items may be locked for some seconds |
+//! | a read | only the response is lost |
+//! | [`ItemStream::next`] | the next call resumes at the same position |
+//! | a write or table change | it may or may not be applied |
+//! | a [`Batch`] | started writes may or may not be applied; the rest are not |
+//! | a [`Transaction`] | it commits entirely or not at all; its items may stay locked for a few seconds |
 //!
-//! **Runtime.** A client's connections run on the tokio runtime on which [`Client::connect`] was called.
-//! It may be used from others, at the price of a hop between threads. One task sends and receives for all of them, so who
-//! needs more than one processor can encrypt connects a client for each thread, as routers do.
+//! **Runtime.** Connections run on the tokio runtime that called [`Client::connect`]. Other runtimes can use the client
+//! at the cost of a thread hop. One task does all I/O, so to exceed one core's encryption throughput, connect one
+//! client per thread, as routers do.
 //!
-//! This crate knows nothing of HTTP, of logs and of replication.
+//! This crate knows nothing of HTTP, WALs or replication.
 
 mod admin;
 mod api;

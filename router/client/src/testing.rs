@@ -1,9 +1,8 @@
-//! A cluster in memory, for the tests of programs that use the client (feature `testing`).
+//! An in-memory cluster for testing applications (feature `testing`).
 //!
-//! [`Cluster`] lives in the process of the test and is gone with it. Clients speak to it as they do to any other, over
-//! QUIC on this machine. Tables are made by the client, also with indexes and streams. Conditions, updates and filters are
-//! carried out by the code that nodes run, and refused requests have the same errors. Nothing expires. There are no disks and
-//! no replicas, and what operators ask of a cluster is refused as unsupported.
+//! [`Cluster`] runs in the test's process, and clients connect to it over local QUIC. Tables, including indexes and
+//! streams, are created through the client. Conditions, updates and filters run the production code, and rejections
+//! have the same errors. There is no TTL expiry, disk or replication, and admin requests are rejected as unsupported.
 //!
 //! ```
 //! use evenkeel_client::testing::Cluster;
@@ -25,7 +24,7 @@
 //! }
 //! ```
 //!
-//! [`Cluster::fail_next`] brings about what is rare elsewhere: overload, lost answers, silence.
+//! [`Cluster::fail_next`] injects faults: overload, lost responses and delays.
 
 mod data;
 mod duties;
@@ -53,7 +52,7 @@ use rustls::pki_types::PrivateKeyDer;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-/// For the tests of the client itself, which also misbehave in ways that no program can bring about.
+/// For the client's own tests, which inject faults that the public API cannot.
 #[doc(hidden)]
 pub mod inside {
     pub use super::data::{Asked, CLUSTER, Data, Partition};
@@ -92,9 +91,8 @@ impl Cluster {
         connected.unwrap_or_else(|error| panic!("the cluster of this test cannot be used: {error}"))
     }
 
-    /// Lets the next request of this kind fail; several calls take one request each. The client tries again where that is
-    /// safe, so a program hardly notices a single failure. To see it as an error, connect with `retry.attempts_max = 1`
-    /// in [`Cluster::config`].
+    /// Fails the next request of this kind; each call affects one request. The client retries where that is safe, which
+    /// usually hides a single failure. To see the error, set `retry.attempts_max = 1` in [`Cluster::config`].
     pub fn fail_next(&self, request: Request, failure: Failure) {
         lock(&self.state.failures).push_back((request, failure));
     }
@@ -116,7 +114,7 @@ impl Cluster {
         Cluster { state, endpoints, tls }
     }
 
-    /// The address of a node, by its place.
+    /// The address of a node, by index.
     pub fn seed(&self, node: usize) -> String {
         self.endpoints[node].local_addr().expect("it is bound").to_string()
     }
@@ -126,7 +124,7 @@ impl Cluster {
         &self.endpoints
     }
 
-    /// Shows every further request to `intercept`, which may keep it. Works once.
+    /// Passes every later request to `intercept`, which may consume it. Can be set only once.
     pub fn intercept(&self, intercept: impl Fn(Arrived) -> Option<Arrived> + Send + Sync + 'static) {
         let is_first = self.state.interceptor.set(Box::new(intercept)).is_ok();
         assert!(is_first, "somebody else looks at the requests already");
@@ -137,7 +135,7 @@ impl Cluster {
         lock(&self.state.data)
     }
 
-    /// Changes the catalogue, and tells all who watch it.
+    /// Changes the catalogue and notifies watchers.
     pub fn change<T>(&self, change: impl FnOnce(&mut Data) -> T) -> T {
         self.state.change(change)
     }
@@ -149,7 +147,7 @@ impl Drop for Cluster {
     }
 }
 
-/// How nodes prove themselves, and how clients trust them.
+/// The server and client TLS configurations.
 fn identities() -> (ServerConfig, Arc<rustls::ClientConfig>) {
     let made =
         rcgen::generate_simple_self_signed(vec![SERVER_NAME.to_owned()]).expect("the name is a host's");

@@ -6,11 +6,11 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use std::sync::Arc;
 
-/// The application protocol; nodes of another version refuse it in the handshake.
+/// The ALPN protocol; nodes of another version reject it in the handshake.
 pub const ALPN: &[u8] = b"evenkeel/1";
 /// The name that every node's certificate carries.
 pub const SERVER_NAME: &str = "node.evenkeel";
-/// The name in the certificate of a metadata server that is no node.
+/// The certificate name of a standalone metadata server.
 pub const METADATA_SERVER_NAME: &str = "metadata.evenkeel";
 
 /// Why the certificates and the key cannot be used. The text names the one at fault.
@@ -30,7 +30,7 @@ pub enum TlsError {
         /// Which of the inputs.
         what: &'static str,
     },
-    /// An authority whose certificate cannot be used.
+    /// The CA certificate is unusable.
     #[error("the certificate authority cannot be used: {0}")]
     Authority(rustls::Error),
     /// A certificate and a key that do not belong together, or that TLS 1.3 cannot use.
@@ -61,10 +61,10 @@ pub fn client_config(ca_pem: &[u8], cert_pem: &[u8], key_pem: &[u8]) -> Result<A
     Ok(Arc::new(config))
 }
 
-/// TLS alert 45, `certificate_expired` (RFC 8446, section 6.2), which also stands for a certificate that is not good yet.
+/// TLS alert 45, `certificate_expired` (RFC 8446, section 6.2), also sent for a certificate that is not yet valid.
 const CERTIFICATE_EXPIRED: u8 = 45;
 
-/// Why a connection has ended, in words for a person.
+/// A readable description of a connection error.
 pub(crate) fn reason(error: &ConnectionError) -> String {
     let expired = TransportErrorCode::crypto(CERTIFICATE_EXPIRED);
     match error {

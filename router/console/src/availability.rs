@@ -1,4 +1,4 @@
-//! How available the cluster was, window by window, as routers, native clients and canaries have told it.
+//! Availability per window, as reported by routers, native clients and canaries.
 
 use evenkeel_availability::{
     BUCKETS, BUCKETS_US, DAY_S, DAYS_KEPT, EventRow, READS, Tally, TellerKind, WINDOW_S, WRITES, WindowRow,
@@ -9,48 +9,48 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// Seconds after which this day is read again, and the one before. Processes tell what they have counted up to a day late.
+/// Cache lifetimes in seconds for today and yesterday. Reports can arrive up to a day late.
 const KEPT_S: [u64; 2] = [60, 600];
-/// Days that are remembered: a week, the day on which it began, and today while nobody has told a window of it.
+/// Cached days: a week, its partial first day, and today before its first reported window.
 const DAYS_MAX: usize = 9;
-/// Everybody who can has told a window by then, in seconds after its end.
+/// Seconds after a window's end by which all live processes have reported it.
 const TOLD_WITHIN_S: u64 = 60;
-/// The parts of all answers, in thousandths, whose latency is shown.
+/// The latency percentiles shown, in thousandths.
 const PERMILLES: [u64; 3] = [500, 990, 999];
 
-/// What became of reads and of writes.
+/// Read and write outcomes.
 type Ways = [Tally; 2];
 
-/// The days that were read. They do not change any more once everybody has told them.
+/// A cache of days. A day is immutable once fully reported.
 #[derive(Default)]
 pub struct Days(Mutex<BTreeMap<u64, (u64, Arc<Day>)>>);
 
-/// What was told of a day.
+/// The reports of one day.
 #[derive(Default)]
 pub struct Day {
-    /// Each window that somebody has told, for the page.
+    /// Each reported window, as JSON for the page.
     windows: Vec<Value>,
     events: Vec<EventRow>,
     last: LastWindow,
 }
 
-/// The last window that everybody has told.
+/// The latest fully reported window.
 #[derive(Clone, Default)]
 pub struct LastWindow {
     /// When it began, in seconds since 1970; 0 if there is none.
     pub began_s: u64,
-    /// What became of requests for each table.
+    /// Request outcomes by table.
     pub tables: BTreeMap<String, Ways>,
 }
 
-/// What some of those who count have told of a window.
+/// One window's totals over a class of reporters.
 #[derive(Default)]
 struct Counted {
     all: Ways,
     latency: [[u64; BUCKETS]; 2],
 }
 
-/// Takes the rows of a day.
+/// Aggregates the rows of a day.
 struct Reading {
     now_s: u64,
     /// Applications, and canaries.
@@ -59,7 +59,7 @@ struct Reading {
 }
 
 impl Days {
-    /// The windows of the last hours, and what happened meanwhile.
+    /// The windows and events of the last `hours`.
     ///
     /// # Errors
     /// Those of [`Client::told_of`].
@@ -87,7 +87,7 @@ impl Days {
         }))
     }
 
-    /// What became of requests for each table of late; nothing if nobody keeps it.
+    /// Recent request outcomes by table; empty if availability is not being recorded.
     pub async fn last_window(&self, client: &Client, now_s: u64) -> LastWindow {
         let today = now_s / DAY_S;
         for day in [today, today - 1] {
@@ -121,8 +121,8 @@ impl Days {
     }
 }
 
-/// The end of the last window that everybody had told when this day was read last, in seconds since 1970. A later one would
-/// look as if nobody had measured it.
+/// The end of the latest window that was fully reported when today was last read, in Unix seconds. Later windows would
+/// appear unmeasured.
 fn told_until(now_s: u64) -> u64 {
     let read_s = now_s.saturating_sub(KEPT_S[0] + TOLD_WITHIN_S);
     read_s - read_s % WINDOW_S
@@ -178,7 +178,7 @@ impl Counted {
         }
     }
 
-    /// Tallies as they stand in the table: done, failed, lost, throttled, repeated, without the zeros at the end.
+    /// Tallies in stored form: done, failed, lost, throttled, repeated, without trailing zeros.
     fn shown(&self) -> Value {
         json!({
             "reads": self.all[READS],
@@ -193,7 +193,7 @@ fn add(sum: &mut Ways, more: &Ways) {
     sum.iter_mut().zip(more).for_each(|(sum, more)| sum.add(*more));
 }
 
-/// The events that went on at this moment or later, in seconds since 1970.
+/// The events ongoing at or after this Unix time.
 fn since(events: &[EventRow], from_s: u64) -> Vec<Value> {
     events.iter().filter(|event| event.reaches(from_s)).map(event).collect()
 }
@@ -202,8 +202,8 @@ fn event(event: &EventRow) -> Value {
     json!({ "from_s": event.from_s, "until_s": event.until_s, "kind": event.kind, "text": event.text })
 }
 
-/// In how many microseconds most answers came, nearly all, and all but one of a thousand; nothing without any answers. A
-/// latency beyond the last bound is nothing too.
+/// The p50, p99 and p99.9 latency in microseconds; `None` without responses. A percentile beyond the last bucket bound
+/// is also `None`.
 fn latencies(counts: &[u64; BUCKETS]) -> Option<[Option<u64>; 3]> {
     let all: u128 = counts.iter().copied().map(u128::from).sum();
     let within = |permille: u64| {

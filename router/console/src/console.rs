@@ -1,4 +1,4 @@
-//! Which page and which data a browser gets.
+//! The console's HTTP routes.
 
 use crate::availability::Days;
 use crate::kept::{Kept, KeptBy};
@@ -26,12 +26,12 @@ use std::time::Duration;
 
 /// How long a browser may take to send a whole request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Hours that can be asked for: a week.
+/// The allowed time range: up to a week.
 const HOURS: RangeInclusive<u64> = 1..=168;
 /// Longest argument: the name of a table.
 const ARGUMENT_BYTES_MAX: usize = 255;
 
-/// The page takes nothing from elsewhere, and stands in no other page.
+/// The page loads no external resources and cannot be framed.
 const HEADERS: [(HeaderName, &str); 5] = [
     (
         CONTENT_SECURITY_POLICY,
@@ -41,11 +41,11 @@ const HEADERS: [(HeaderName, &str); 5] = [
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
     (REFERRER_POLICY, "no-referrer"),
-    // Connections are few, and a browser would keep some that others need.
+    // Connections are limited, and browsers would hold idle ones.
     (CONNECTION, "close"),
 ];
 
-/// The console of one cluster. Each question is asked once, however many browsers look, and none while nobody looks.
+/// The console of one cluster. It queries the cluster only on demand, and browsers share the results.
 pub struct Console {
     client: Arc<OnceLock<Client>>,
     /// For contacting the nodes directly during an outage.
@@ -77,9 +77,8 @@ enum Fault {
 }
 
 impl Console {
-    /// Serves the console of a cluster at an address. `client` is set once the cluster answers. Without a guard only
-    /// browsers are answered that name this machine by its address or as `localhost`: pages from elsewhere could give a
-    /// name of their own to this address, and would then read what is here.
+    /// Serves a cluster's console at an address. `client` is set once the cluster responds. Without a guard, the
+    /// request's host must be an IP address or `localhost`, to prevent DNS rebinding.
     ///
     /// # Errors
     /// If it cannot listen at the address, or cannot start its thread.
@@ -203,8 +202,7 @@ fn names_this_machine(headers: &HeaderMap) -> bool {
     })
 }
 
-/// An argument as it stands in the query. Names of tables and ids of requests have no characters that browsers write
-/// otherwise.
+/// A raw query argument. Table names and request IDs contain no characters that browsers escape.
 fn argument<'a>(uri: &'a Uri, name: &str) -> Result<&'a str, Fault> {
     let pairs = uri.query().unwrap_or_default().split('&');
     let value = pairs.filter_map(|pair| pair.split_once('=')).find(|(known, _)| *known == name);

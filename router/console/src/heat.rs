@@ -1,4 +1,4 @@
-//! The keys of a table: how much each partition takes, which keys take the most, and where the copies are.
+//! A table's load per partition, hot keys and replica placement.
 
 use crate::shown;
 use evenkeel_client::{Client, Error, Heat, HotKey, PartitionDescription, PartitionHeat, ReplicaDescription};
@@ -7,10 +7,10 @@ use evenkeel_model::key::decode_beginning;
 use evenkeel_model::{KeyValue, MemberKind};
 use serde_json::{Value, json};
 
-/// Longer keys are cut.
+/// Longer keys are truncated.
 const KEY_CHARACTERS_MAX: usize = 80;
 
-/// What the partitions of a table take, in the order of their keys.
+/// The load on a table's partitions, in key order.
 ///
 /// # Errors
 /// Those of [`Client::heat`].
@@ -18,7 +18,7 @@ pub async fn heat(client: &Client, table: &str) -> Result<Value, Error> {
     Ok(client.heat(table).await?.iter().map(partition).collect())
 }
 
-/// Where the copies of a table are, and who leads.
+/// A table's replicas and leaders.
 ///
 /// # Errors
 /// Those of [`Client::table_partitions`].
@@ -73,7 +73,7 @@ fn copy(partition: &PartitionDescription, replica: &ReplicaDescription) -> Value
     copy
 }
 
-/// Where an encoded key is among all keys, from 0 to 1: it begins with its hash.
+/// An encoded key's position in the key space, from 0 to 1, by its hash prefix.
 fn position(key: &[u8]) -> f64 {
     let mut hash = [0; 8];
     let known = key.len().min(hash.len());
@@ -81,7 +81,7 @@ fn position(key: &[u8]) -> f64 {
     u64::from_be_bytes(hash) as f64 / u64::MAX as f64
 }
 
-/// The values of an encoded key or of its beginning for a person; nothing if it tells none.
+/// Formats the values in an encoded key or prefix; `None` if it has none.
 fn text(key: &[u8]) -> Option<String> {
     let (partition, sort) = decode_beginning(key)?;
     let value = |value: KeyValue| match value {

@@ -1,4 +1,4 @@
-//! Answers that are asked for once, however many browsers want them, and kept for a while.
+//! A short-lived response cache that coalesces concurrent requests.
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -8,27 +8,27 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// Most arguments of one question whose answers are kept.
+/// Maximum cached arguments per query.
 const ARGUMENTS_MAX: usize = 32;
-/// A failure is kept for so long at most. It is kept at all because each question may take seconds then.
+/// Maximum lifetime of a cached error. Errors are cached because a failing query can take seconds.
 const FAILURE_KEPT: Duration = Duration::from_secs(2);
 
-/// JSON, or why there is none.
+/// JSON or an error message.
 pub type Answer = Result<Bytes, String>;
 
-/// The answer to one question.
+/// The cached result of one query.
 pub struct Kept {
     keeps: Duration,
     last: Mutex<Option<(Instant, Answer)>>,
 }
 
 impl Kept {
-    /// Keeps an answer for so long.
+    /// Creates a cache with this lifetime.
     pub fn new(keeps: Duration) -> Kept {
         Kept { keeps, last: Mutex::new(None) }
     }
 
-    /// The last answer, or a new one if that is too old. Whoever comes while it is asked for gets the same.
+    /// Returns the cached result, or refreshes it if expired. Concurrent callers share the refresh.
     pub async fn get<E: Display>(&self, ask: impl Future<Output = Result<Value, E>>) -> Answer {
         let mut last = self.last.lock().await;
         if let Some((at, answer)) = &*last {
@@ -46,19 +46,19 @@ impl Kept {
     }
 }
 
-/// The answers to one question about many things, such as tables. Those asked for last are kept.
+/// An LRU cache of one query's results by argument, such as a table name.
 pub struct KeptBy {
     keeps: Duration,
     answers: std::sync::Mutex<VecDeque<(String, Arc<Kept>)>>,
 }
 
 impl KeptBy {
-    /// Keeps each answer for so long.
+    /// Creates a cache with this lifetime per entry.
     pub fn new(keeps: Duration) -> KeptBy {
         KeptBy { keeps, answers: std::sync::Mutex::default() }
     }
 
-    /// The answer about this one.
+    /// The entry for this argument.
     pub fn about(&self, argument: &str) -> Arc<Kept> {
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         let known = answers.iter().position(|(known, _)| known == argument);
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    /// Answers with how often it was asked, and takes a moment for it.
+    /// Returns its call count after a short delay.
     async fn count(asked: &AtomicU64) -> Result<Value, String> {
         tokio::task::yield_now().await;
         Ok(Value::from(asked.fetch_add(1, Ordering::Relaxed) + 1))

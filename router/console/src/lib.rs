@@ -1,4 +1,4 @@
-//! The console: what a cluster is like, as pages for a browser, and the data behind them. Nothing can be changed there.
+//! The read-only web console: its pages and their data.
 //!
 //! This crate knows nothing of how a cluster is started.
 

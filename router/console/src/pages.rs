@@ -1,4 +1,4 @@
-//! The files of the page, which are in the program. They need no build step.
+//! Static assets, embedded in the binary. They need no build step.
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -6,7 +6,7 @@ use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, HeaderValue, IF_NONE_MATC
 use hyper::{HeaderMap, Response, StatusCode};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// A file of the page.
+/// A static asset.
 pub struct Page {
     path: &'static str,
     kind: &'static str,

@@ -1,4 +1,4 @@
-//! How commands and the console show a cluster to programs: one form of JSON for both.
+//! The JSON representation of a cluster, shared by commands and the console.
 
 use evenkeel_client::{
     ClusterState, EndangeredPartition, HealingState, MetadataReport, NodeState, Remedy, TracePart, TraceStep,
@@ -7,18 +7,18 @@ use evenkeel_model::NodeLife;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// The nodes that are there, or are still missed.
+/// All nodes, except removed ones that hold no replicas.
 pub fn present(state: &ClusterState) -> impl Iterator<Item = &NodeState> {
     state.nodes.iter().filter(|node| node.life != NodeLife::Gone || node.copies > 0)
 }
 
-/// Whether the cluster keeps one copy of each partition, because it has too few zones for more.
+/// Whether the cluster has too few zones for more than one replica per partition.
 pub fn has_single_copies(state: &ClusterState) -> bool {
     let [_, _, two, three] = state.partitions;
     state.copies_wanted == 1 && two + three == 0
 }
 
-/// What there must be before others can take the copies of a node, if anything.
+/// What is required before a node's replicas can move elsewhere, if anything.
 pub fn awaited(state: &ClusterState, node: &NodeState) -> Option<String> {
     let zone = node.address.zone.as_str();
     let up = state.nodes.iter().filter(|other| other.life == NodeLife::Up);
@@ -26,15 +26,14 @@ pub fn awaited(state: &ClusterState, node: &NodeState) -> Option<String> {
     if has_single_copies(state) {
         Some("there are nodes in three zones".to_owned())
     } else if zones.contains(zone) || zones.len() > 2 {
-        // The other two copies of a partition are in two zones, so there is one for the third.
+        // A partition's other two replicas use two zones, so one is left for the third.
         None
     } else {
         Some(format!("another node of zone {zone} is up"))
     }
 }
 
-/// How many partitions a node leads, and how many requests a second it takes. One that is away does neither, whatever it has
-/// said last.
+/// A node's leader count and requests per second. Both are zero while it is unreachable.
 pub fn busy(node: &NodeState) -> [u64; 2] {
     match node.life {
         NodeLife::Down | NodeLife::Gone => [0; 2],
@@ -42,7 +41,7 @@ pub fn busy(node: &NodeState) -> [u64; 2] {
     }
 }
 
-/// How a cluster and its metadata servers are.
+/// The state of a cluster and its metadata servers.
 pub fn cluster(state: &ClusterState, servers: &[MetadataReport]) -> Value {
     let endangered = |partition: &EndangeredPartition| {
         json!({
@@ -70,7 +69,7 @@ pub fn cluster(state: &ClusterState, servers: &[MetadataReport]) -> Value {
     })
 }
 
-/// A node, with what there must be before others can take its copies.
+/// A node, with what is required before its replicas can move.
 pub fn node(state: &ClusterState, node: &NodeState) -> Value {
     let [leads, requests_per_second] = busy(node);
     json!({
@@ -100,7 +99,7 @@ fn server(MetadataReport { server, state }: &MetadataReport) -> Value {
     })
 }
 
-/// What one process has noted of a request that was followed.
+/// One process's part of a trace.
 pub fn part(part: &TracePart) -> Value {
     let step = |step: &TraceStep| json!({ "after_ns": step.after_ns, "what": step.what });
     json!({
@@ -111,7 +110,7 @@ pub fn part(part: &TracePart) -> Value {
     })
 }
 
-/// What is done about a partition that takes much.
+/// How a hot partition is being handled.
 pub fn remedy(remedy: Remedy) -> &'static str {
     match remedy {
         Remedy::NotNeeded => "not_needed",

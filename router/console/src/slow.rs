@@ -1,4 +1,4 @@
-//! Requests that were followed, and where their time went.
+//! Traced requests and their latency breakdown.
 
 use crate::shown;
 use evenkeel_client::{Client, Error, SlowRequest, TracePart};
@@ -7,16 +7,16 @@ use serde_json::{Value, json};
 /// How many requests are shown.
 const REQUESTS: u32 = 20;
 
-/// The time of a request, in nanoseconds. All parts together are what its sender waited for.
+/// A latency breakdown in nanoseconds. The parts sum to the sender's total.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Spent {
     /// In the router.
     router: u64,
-    /// On the way to nodes and back, and waiting for those that have noted nothing.
+    /// On the network, or in nodes that recorded no trace.
     network: u64,
-    /// In nodes, but for what comes next.
+    /// In nodes, excluding disk time.
     node: u64,
-    /// Until most disks had a write.
+    /// Until a write was durable on a quorum.
     disks: u64,
 }
 
@@ -33,7 +33,7 @@ pub async fn slowest(client: &Client) -> Result<Value, Error> {
     Ok(requests.iter().map(request).collect())
 }
 
-/// What happened to one of them.
+/// The trace of one request.
 ///
 /// # Errors
 /// Those of [`Client::find_trace`].
@@ -46,8 +46,8 @@ pub async fn trace(client: &Client, id: &str) -> Result<Value, Error> {
     }))
 }
 
-/// Where the time went, by what was noted: `client::trace` and `server::service::trace` write these texts. If several
-/// nodes were asked at once, their times count one after the other, as far as there is room for them.
+/// Derives the breakdown from the step texts written by `client::trace` and `server::service::trace`. Times of
+/// concurrent nodes are summed, up to the time available.
 fn spent(parts: &[TracePart]) -> Spent {
     let mut spent = Spent::default();
     let Some((origin, nodes)) = parts.split_first().filter(|(origin, _)| origin.is_origin) else {

@@ -1,4 +1,4 @@
-//! What a cluster is like in one sentence, and what to do about it: the first thing that somebody reads who was woken.
+//! A one-sentence health summary with remedies: the first thing that an on-call operator reads.
 
 use crate::problems::{lines, stuck_transaction};
 use crate::shown::{has_single_copies, present};
@@ -7,10 +7,10 @@ use evenkeel_client::{ClusterState, MetadataReport, NodeState};
 use evenkeel_model::NodeLife;
 use serde::Serialize;
 
-/// Most nodes that are named.
+/// Maximum nodes listed.
 const NODES_NAMED_MAX: usize = 5;
 
-/// How soon somebody has to do something.
+/// How urgently an operator must act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Urgency {
@@ -22,14 +22,14 @@ pub enum Urgency {
     Now,
 }
 
-/// What a cluster is like.
+/// A cluster health summary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Verdict {
-    /// How soon somebody has to do something.
+    /// How urgently an operator must act.
     pub urgency: Urgency,
-    /// The worst that is to be said.
+    /// The most severe finding.
     pub says: String,
-    /// What helps, the first thing first.
+    /// Remedies, in order.
     pub todo: Vec<String>,
 }
 
@@ -52,7 +52,7 @@ impl Verdict {
     }
 }
 
-/// What is to be said of a cluster and its metadata servers.
+/// Summarizes the health of a cluster and its metadata servers.
 pub fn verdict(state: &ClusterState, servers: &[MetadataReport]) -> Verdict {
     let away: Vec<&NodeState> = present(state).filter(|node| is_away(node)).collect();
     let faulty: Vec<String> = servers.iter().filter_map(|server| fault(state, server)).collect();
@@ -74,7 +74,7 @@ fn worst(state: &ClusterState, away: &[&NodeState], faulty: &[String]) -> (Urgen
         return (Urgency::Now, says);
     }
     if stuck > 0 {
-        // Only some of those that lack copies are listed.
+        // Only some under-replicated partitions are listed.
         let says = format!("At least {} cannot be written: no quorum.", partitions(stuck));
         return (Urgency::Now, says);
     }
@@ -100,7 +100,7 @@ fn partitions(count: u64) -> String {
     if count == 1 { "1 partition".to_owned() } else { format!("{count} partitions") }
 }
 
-/// Which nodes are away, if any.
+/// Describes the unreachable nodes, if any.
 fn silence(state: &ClusterState, away: &[&NodeState]) -> Option<String> {
     let named: Vec<String> =
         away.iter().take(NODES_NAMED_MAX).map(|node| node.address.id.to_string()).collect();
@@ -111,7 +111,7 @@ fn silence(state: &ClusterState, away: &[&NodeState]) -> Option<String> {
         (_, count) if count > named.len() => format!("{count} nodes are unreachable."),
         (nodes, _) => format!("Nodes {} are unreachable.", nodes.join(", ")),
     };
-    // Members on nodes that have just fallen silent are still counted as if they were there.
+    // Members on newly unreachable nodes still count as present.
     let is_counted = away.len() == 1 || away.iter().all(|node| node.life == NodeLife::Down);
     let goes_on = " Requests are still served: every partition has a quorum.";
     Some(says + if is_counted && !has_single_copies(state) { goes_on } else { "" })
@@ -121,7 +121,7 @@ fn is_away(node: &NodeState) -> bool {
     matches!(node.life, NodeLife::Suspect | NodeLife::Down)
 }
 
-/// What is wrong with a metadata server, unless its node is away: that is said already.
+/// A metadata server's problem, unless its node is already reported as unreachable.
 fn fault(state: &ClusterState, MetadataReport { server, state: said }: &MetadataReport) -> Option<String> {
     let node = server.place.map(|place| place.node);
     if present(state).any(|known| Some(known.address.id) == node && is_away(known)) {
@@ -141,7 +141,7 @@ mod tests {
     use evenkeel_client::{EndangeredPartition, MetadataServer, NodeAddress, ShardLoad};
     use evenkeel_model::{NodeId, PartitionId, Place};
 
-    /// Three nodes with these lives, in a cluster with so many partitions of no, one, two and three copies.
+    /// Three nodes in these states, and the numbers of partitions with zero to three replicas.
     fn state(lives: [NodeLife; 3], partitions: [u64; 4]) -> ClusterState {
         let node = |(id, life): (u32, NodeLife)| {
             let (zone, host) = ("a".to_owned(), format!("db{id}"));

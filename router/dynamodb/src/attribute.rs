@@ -26,7 +26,7 @@ fn invalid_values<E: Error>(text: impl fmt::Display) -> E {
 /// Whether an attribute may have this name.
 ///
 /// # Errors
-/// DynamoDB's text.
+/// DynamoDB's message.
 pub(crate) fn check_name(name: &str) -> Result<(), &'static str> {
     const _: () = assert!(ATTRIBUTE_NAME_BYTES_MAX == 65_535, "as the text says");
     match name.len() {
@@ -48,8 +48,7 @@ impl<'de> Deserialize<'de> for JsonAttributes {
     }
 }
 
-/// One typed value, for an expression or an older parameter in its place. It may nest one level
-/// deeper than the values of items.
+/// One typed value of an expression or legacy parameter. It may nest one level deeper than item values.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JsonValue(pub AttributeValue);
 
@@ -69,7 +68,7 @@ impl<'de> DeserializeSeed<'de> for ValueSeed {
     type Value = AttributeValue;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<AttributeValue, D::Error> {
-        // Accepts not only maps, because the service has texts of its own for other types.
+        // Accept any JSON type, because DynamoDB has specific messages for non-maps.
         deserializer.deserialize_any(self)
     }
 }
@@ -252,7 +251,7 @@ fn binary_set<E: Error>(texts: &[String]) -> Result<AttributeValue, E> {
     sorted_set(blobs, fault).map(AttributeValue::Bs)
 }
 
-/// The members in order. `fault` is the text for members of which one occurs twice.
+/// Sorts a set's members. `fault` builds the error for duplicates.
 fn sorted_set<T: Ord + Clone, E: Error>(sent: Vec<T>, fault: impl Fn(&[T]) -> String) -> Result<Vec<T>, E> {
     let mut members = sent.clone();
     members.sort_unstable();
@@ -262,15 +261,14 @@ fn sorted_set<T: Ord + Clone, E: Error>(sent: Vec<T>, fault: impl Fn(&[T]) -> St
     }
 }
 
-/// Members of which one occurs twice, as the service tells of them: those that were read before it occurred again
-/// in order, the others as they were sent.
+/// Orders members like DynamoDB's duplicate error: sorted up to the duplicate, then as sent.
 fn told<T: Ord>(sent: &[T]) -> Vec<&T> {
     let mut read = BTreeSet::new();
     let count = sent.iter().take_while(|member| read.insert(*member)).count();
     read.into_iter().chain(&sent[count..]).collect()
 }
 
-/// A text as JSON has it.
+/// Quotes a string as JSON.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

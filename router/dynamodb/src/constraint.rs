@@ -5,44 +5,44 @@ use crate::table_name::{TableName, arn_format, is_arn, is_name};
 use evenkeel_model::limits::{TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};
 use std::ops::RangeInclusive;
 
-/// Collects broken constraints of one request.
+/// Collects a request's constraint violations.
 #[derive(Default)]
 pub struct Constraints {
     broken: Vec<String>,
-    /// What stands before the names of members.
+    /// The prefix of member names.
     path: &'static str,
 }
 
 impl Constraints {
-    /// Those of a part of a request, which stands under this path.
+    /// A collector for the part of a request at this path.
     pub fn under(path: &'static str) -> Constraints {
         Constraints { path, ..Constraints::default() }
     }
 
-    /// Notes that a member's value breaks a constraint; `value` as DynamoDB prints it.
+    /// Records a violation; `value` is formatted as DynamoDB prints it.
     pub fn broken(&mut self, value: &str, member: &str, constraint: &str) {
         let path = self.path;
         self.broken
             .push(format!("Value {value} at '{path}{member}' failed to satisfy constraint: {constraint}"));
     }
 
-    /// Notes that a member's value breaks a constraint, without the value.
+    /// Records a violation without the value.
     pub fn unmet(&mut self, member: &str, constraint: &str) {
         let path = self.path;
         self.broken.push(format!("Value at '{path}{member}' failed to satisfy constraint: {constraint}"));
     }
 
-    /// Notes that a number is below the least one, without the number.
+    /// Records a number below its minimum, without the value.
     pub fn too_small(&mut self, member: &str, least: i64) {
         self.unmet(member, &format!("Member must have value greater than or equal to {least}"));
     }
 
-    /// Notes that some member's value breaks a constraint, where the service does not say which.
+    /// Records a violation for which DynamoDB names no member.
     pub fn broken_anywhere(&mut self, constraint: &str) {
         self.broken.push(format!("Failed to satisfy constraint: {constraint}"));
     }
 
-    /// A member that must be there.
+    /// Checks a required member.
     pub fn required<T>(&mut self, member: &str, value: Option<T>) -> Option<T> {
         if value.is_none() {
             self.broken("null", member, "Member must not be null");
@@ -50,7 +50,7 @@ impl Constraints {
         value
     }
 
-    /// A member with a smallest and a largest value.
+    /// Checks a numeric range.
     pub fn within(&mut self, member: &str, value: Option<i64>, least: i64, most: i64) {
         let Some(value) = value else { return };
         let printed = format!("'{value}'");
@@ -66,7 +66,7 @@ impl Constraints {
         }
     }
 
-    /// A member that is one of a set of words.
+    /// Checks an enum member.
     pub fn one_of(&mut self, member: &str, value: Option<&str>, words: &[&str]) {
         if let Some(value) = value.filter(|value| !words.contains(value)) {
             let set = words.join(", ");
@@ -78,21 +78,21 @@ impl Constraints {
         }
     }
 
-    /// The name of something that its owner calls so, required.
+    /// Checks a required, user-chosen resource name.
     pub fn own_name(&mut self, member: &str, value: Option<&str>) {
         let Some(name) = self.required(member, value) else { return };
         self.length(member, name, TABLE_NAME_BYTES_MIN..=TABLE_NAME_BYTES_MAX);
         self.name_pattern(member, name);
     }
 
-    /// A text with a least and a greatest number of characters.
+    /// Checks a string's length in characters.
     pub fn length(&mut self, member: &str, text: &str, characters: RangeInclusive<usize>) {
         if let Some(constraint) = broken_length(text, &characters) {
             self.broken(&format!("'{text}'"), member, &constraint);
         }
     }
 
-    /// The same for one that may be absent, without the text.
+    /// Checks an optional string's length, without quoting it in the error.
     pub fn length_unmet(&mut self, member: &str, text: Option<&str>, characters: RangeInclusive<usize>) {
         if let Some(constraint) = text.and_then(|text| broken_length(text, &characters)) {
             self.unmet(member, &constraint);
@@ -138,8 +138,7 @@ impl Constraints {
         })
     }
 
-    /// A table's name or ARN in a request about tables. For these requests faults of its length
-    /// have texts of their own.
+    /// Checks a table name or ARN in a table operation, which has its own length errors.
     ///
     /// # Errors
     /// A name that is absent, too short or too long.
@@ -181,13 +180,13 @@ impl Constraints {
         }
     }
 
-    /// Fails with only the first broken constraint.
+    /// Fails with only the first violation.
     pub fn check_first(mut self) -> Result<(), ApiError> {
         self.broken.truncate(1);
         self.check()
     }
 
-    /// Fails with all broken constraints, as one error.
+    /// Fails with all violations in one error.
     pub fn check(self) -> Result<(), ApiError> {
         let count = self.broken.len();
         match count {
@@ -201,7 +200,7 @@ impl Constraints {
     }
 }
 
-/// The constraint that a text breaks by the number of its characters.
+/// The length constraint that a string violates, if any.
 fn broken_length(text: &str, characters: &RangeInclusive<usize>) -> Option<String> {
     let (least, most) = (characters.start(), characters.end());
     match text.chars().count() {

@@ -1,7 +1,7 @@
-//! Decodes a body in one pass, and turns the decoder's complaints into DynamoDB's.
+//! Decodes a body in one pass, and translates decoder errors to DynamoDB's.
 //!
-//! A broken rule deep inside a value passes through the decoder as a custom error whose text begins
-//! with [`VALIDATION_MARK`]. Every other complaint of the decoder is a SerializationException.
+//! A validation failure inside a value travels as a custom decoder error prefixed with [`VALIDATION_MARK`]. Every other
+//! decoder error is a SerializationException.
 
 use crate::attribute::TOO_DEEP;
 use crate::error::{ApiError, ErrorKind};
@@ -9,9 +9,9 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, Deserializer, Error, Unexpected, Visitor};
 use std::fmt;
 
-/// Begins the text of a decoder's error that is a ValidationException.
+/// The prefix of a decoder error that is a ValidationException.
 pub(crate) const VALIDATION_MARK: char = '\u{E000}';
-/// Stands in such a text before the words that BatchWriteItem has for the same fault.
+/// Precedes BatchWriteItem's variant of the message.
 pub(crate) const BATCH_MARK: char = '\u{E001}';
 
 /// Decodes the body of a request.
@@ -23,12 +23,12 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     decode_with(body, |text, _| text)
 }
 
-/// As [`decode`], with the texts of BatchWriteItem.
+/// Like [`decode`], with BatchWriteItem's messages.
 pub(crate) fn decode_batch<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     decode_with(body, |_, text| text)
 }
 
-/// Decodes a body. Where BatchWriteItem has other words than the rest, `choose` is given both texts, its own last.
+/// Decodes a body. Where BatchWriteItem's message differs, `choose` receives the general one, then the batch one.
 fn decode_with<T: DeserializeOwned>(
     body: &[u8],
     choose: for<'t> fn(&'t str, &'t str) -> &'t str,
@@ -49,7 +49,7 @@ fn decode_with<T: DeserializeOwned>(
     })
 }
 
-/// A boolean. The service also takes these words for one.
+/// A boolean. DynamoDB also accepts certain strings.
 pub(crate) struct Flag(pub bool);
 
 impl<'de> Deserialize<'de> for Flag {
@@ -85,7 +85,7 @@ pub(crate) fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
     Ok(Option::<Flag>::deserialize(deserializer)?.map(|flag| flag.0))
 }
 
-/// Reads a member that is a number without a fraction, or absent. What is written behind the point is cut off.
+/// Reads an optional integer, truncating any fraction.
 pub(crate) fn whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<i64>, D::Error> {
     Ok(Option::<Whole>::deserialize(deserializer)?.map(|whole| whole.0))
 }
@@ -116,14 +116,14 @@ impl Visitor<'_> for WholeVisitor {
     }
 
     fn visit_f64<E: Error>(self, number: f64) -> Result<Whole, E> {
-        // The conversion cuts off, and stops at the ends of its range.
+        // The cast truncates and saturates.
         Ok(Whole(number as i64))
     }
 }
 
-/// Reads a member that is a time in seconds since the Unix epoch, or absent; yields milliseconds.
+/// Reads an optional time in Unix seconds, and returns milliseconds.
 pub(crate) fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<i64>, D::Error> {
-    // The conversion stops at the ends of its range.
+    // The cast saturates.
     Ok(Option::<f64>::deserialize(deserializer)?.map(|seconds| (seconds * 1000.0).round() as i64))
 }
 

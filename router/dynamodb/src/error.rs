@@ -1,4 +1,4 @@
-//! Errors as DynamoDB's clients see them: a type, a status, a text.
+//! Errors as DynamoDB clients see them: type, status and message.
 
 use crate::operation::Operation;
 use crate::reply::{ACCOUNT, table_arn, write_string};
@@ -6,11 +6,11 @@ use crate::reply::{ACCOUNT, table_arn, write_string};
 /// The type of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The request breaks a rule.
+    /// The request is invalid.
     Validation,
     /// The table does not exist.
     ResourceNotFound,
-    /// The table does not exist, in the words of the operations on backups.
+    /// The table does not exist, for backup operations.
     TableNotFound,
     /// The table has no policy.
     PolicyNotFound,
@@ -18,13 +18,13 @@ pub enum ErrorKind {
     BackupNotFound,
     /// The backup is being used.
     BackupInUse,
-    /// No archive is kept.
+    /// No archive is configured.
     ContinuousBackupsUnavailable,
-    /// The table exists already, in the words of the operations that restore.
+    /// The table already exists, for restore operations.
     TableAlreadyExists,
-    /// The table is being created or deleted, in the same words.
+    /// The table is being created or deleted, for restore operations.
     TableInUse,
-    /// The table cannot be restored to any second.
+    /// Point-in-time recovery is not enabled.
     PointInTimeRecoveryUnavailable,
     /// The table cannot be restored to this time.
     InvalidRestoreTime,
@@ -42,29 +42,29 @@ pub enum ErrorKind {
     ResourceInUse,
     /// The body is not the JSON expected.
     Serialization,
-    /// The body is larger than any may be.
+    /// The body exceeds the size limit.
     TooLarge,
     /// The operation is not known.
     UnknownOperation,
     /// The condition of a write does not hold.
     ConditionalCheckFailed,
-    /// A transaction is not carried out; there is a reason for each of its actions.
+    /// A transaction was cancelled, with one reason per action.
     TransactionCanceled,
-    /// A transaction is under way for the item.
+    /// A transaction is in progress on the item.
     TransactionConflict,
-    /// The same transaction is under way.
+    /// The same transaction is in progress.
     TransactionInProgress,
     /// Another transaction had the same token.
     IdempotentParameterMismatch,
-    /// There would be too much data with one partition key.
+    /// The item collection would be too large.
     ItemCollectionSizeLimitExceeded,
-    /// There is too much of something, such as indexes.
+    /// A limit is exceeded, such as the number of indexes.
     LimitExceeded,
-    /// A statement inserts an item that is there.
+    /// An INSERT found an existing item.
     DuplicateItem,
-    /// A place in a stream is too old to be used.
+    /// The shard iterator has expired.
     ExpiredIterator,
-    /// The records that were asked for are gone.
+    /// The requested records have been trimmed.
     TrimmedDataAccess,
     /// The caller may not do this.
     AccessDenied,
@@ -72,7 +72,7 @@ pub enum ErrorKind {
     Authentication(&'static str),
     /// The provisioned throughput of the table is used up; nothing was done.
     ThroughputExceeded,
-    /// What a table on demand may use is used up; nothing was done.
+    /// An on-demand table's throughput limit is exceeded; the request had no effect.
     Throttling,
     /// A fault on our side; the outcome of a write may be unknown.
     InternalServerError,
@@ -130,7 +130,7 @@ impl ErrorKind {
         }
     }
 
-    /// What it is called where it is the error of one part of a request: an action of a transaction, or a statement.
+    /// The error code for one transaction action or statement.
     pub(crate) fn code(self) -> &'static str {
         match self {
             ErrorKind::Validation => "ValidationError",
@@ -157,7 +157,7 @@ impl ErrorKind {
     }
 }
 
-/// Why a request was throttled, for programs.
+/// A machine-readable throttling reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ThrottlingReason {
     /// DynamoDB's name of the reason.
@@ -166,21 +166,21 @@ pub struct ThrottlingReason {
     pub resource: String,
 }
 
-/// An error answer.
+/// An error response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind:?}: {message}")]
 pub struct ApiError {
     /// Its type.
     pub kind: ErrorKind,
-    /// Its text; may be empty.
+    /// Its message; may be empty.
     pub message: String,
-    /// The item that is there, as JSON, for a condition that does not hold.
+    /// The current item as JSON, for a failed condition.
     pub item: Option<String>,
-    /// The reasons of a transaction that is not carried out, as a JSON list.
+    /// A transaction's cancellation reasons, as a JSON list.
     pub reasons: Option<Box<str>>,
     /// Why it was throttled, if it was.
     pub throttling: Option<Box<ThrottlingReason>>,
-    /// What callers are not told, such as which node did not answer, and where it is.
+    /// Details hidden from callers, such as an unreachable node's address.
     pub cause: Option<String>,
 }
 
@@ -195,8 +195,8 @@ impl ApiError {
         ApiError::new(ErrorKind::Validation, message)
     }
 
-    /// A validation error in the form that writes of single items use. Faults of values that are not
-    /// values at all keep their own form.
+    /// Wraps a validation error in the form used by single-item writes. Errors for malformed attribute values keep
+    /// their own form.
     pub fn enveloped(mut self) -> ApiError {
         let bare = [
             "Supplied AttributeValue ",
@@ -218,7 +218,7 @@ impl ApiError {
         ApiError::validation(format!("One or more parameter values were invalid: {message}"))
     }
 
-    /// Refuses the first parameter that is present but not supported yet.
+    /// Rejects the first unsupported parameter that is present.
     ///
     /// # Errors
     /// A ValidationException that names it.
@@ -234,22 +234,22 @@ impl ApiError {
         ApiError::validation(format!("The parameter {parameter} is not supported yet"))
     }
 
-    /// The answer to a request for an operation that is not supported yet.
+    /// The error for an unsupported operation.
     pub fn not_yet(operation: &str) -> ApiError {
         ApiError::new(ErrorKind::UnknownOperation, format!("The operation {operation} is not supported yet"))
     }
 
-    /// The answer to a request whose body exceeds this limit.
+    /// The error for a body over this limit.
     pub fn too_large(bytes_max: usize) -> ApiError {
         ApiError::new(ErrorKind::TooLarge, format!("The request body exceeds the limit of {bytes_max} bytes"))
     }
 
-    /// The answer to a request for a table that does not exist.
+    /// The error for a missing table.
     pub fn table_not_found() -> ApiError {
         ApiError::new(ErrorKind::ResourceNotFound, "Requested resource not found")
     }
 
-    /// The answer to a user who may not do this with a table, because the user lacks something.
+    /// The error for a user who lacks a permission on a table.
     pub fn access_denied(
         user: &str,
         operation: Operation,
@@ -266,7 +266,7 @@ impl ApiError {
         ApiError::new(ErrorKind::AccessDenied, text)
     }
 
-    /// The same error, with what only the router's log says of it.
+    /// Adds a cause that appears only in the router's log.
     pub fn because(self, cause: impl Into<String>) -> ApiError {
         ApiError { cause: Some(cause.into()), ..self }
     }
@@ -276,7 +276,7 @@ impl ApiError {
         self.kind.status()
     }
 
-    /// Writes the body of the answer.
+    /// Writes the response body.
     pub fn write_json(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"{\"__type\":\"");
         let (namespace, name) = self.kind.full_name();

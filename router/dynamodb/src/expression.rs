@@ -1,7 +1,7 @@
 //! DynamoDB's expression language, parsed into the programs of `node/expression`.
 //!
-//! Each parameter has its own parser. All share the tokens, the paths, the request's placeholders and
-//! the texts of faults. Nothing here recurses deeper than the limit on operators.
+//! Each parameter has its own parser. All share tokens, paths, placeholders and error messages. The operator limit
+//! bounds recursion.
 
 mod condition;
 mod key_condition;

@@ -1,4 +1,4 @@
-//! ARNs of backups, exports and imports: that of a table, what it is, and its id.
+//! ARNs of backups, exports and imports: a table ARN, a resource type and an ID.
 
 use crate::error::ApiError;
 use crate::reply::table_arn;
@@ -6,10 +6,10 @@ use crate::table_name::{is_arn, is_name, parts};
 use evenkeel_model::JobId;
 use evenkeel_model::limits::{TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};
 
-/// Least characters of an id in an ARN. Those that are shorter are none.
+/// Minimum length of an ID in an ARN.
 const ID_BYTES_MIN: usize = 3;
 
-/// What such an ARN stands for.
+/// The resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArnKind {
     /// A backup.
@@ -27,15 +27,15 @@ pub struct JobArn {
     pub asked: String,
     /// The name of its table, which may be gone.
     pub table: String,
-    /// What it is called.
+    /// Its ID.
     pub id: JobId,
 }
 
-/// Why a text is no such ARN.
+/// Why an ARN is invalid.
 enum Fault {
-    /// It is built otherwise.
+    /// Its structure is wrong.
     Shape,
-    /// One of its parts cannot be.
+    /// One of its components is invalid.
     Part,
 }
 
@@ -48,7 +48,7 @@ impl ArnKind {
         }
     }
 
-    /// The answer to what is no ARN of one.
+    /// The error for an invalid ARN of this type.
     fn invalid(self) -> ApiError {
         ApiError::validation(match self {
             ArnKind::Backup => "Invalid Backup ARN",
@@ -64,10 +64,10 @@ impl ArnKind {
 }
 
 impl JobArn {
-    /// The export or import that a request names; nothing if there can be none.
+    /// Parses an export or import ARN; `None` if no such resource can exist.
     ///
     /// # Errors
-    /// DynamoDB's text for what is no ARN of one.
+    /// DynamoDB's message for an invalid ARN.
     pub(crate) fn find(kind: ArnKind, arn: &str) -> Result<Option<JobArn>, ApiError> {
         match JobArn::read(kind, arn) {
             Ok(found) => Ok(Some(found)),
@@ -76,10 +76,10 @@ impl JobArn {
         }
     }
 
-    /// The backup that a request names.
+    /// Parses a backup ARN.
     ///
     /// # Errors
-    /// DynamoDB's texts for what is none.
+    /// DynamoDB's messages for an invalid ARN.
     pub(crate) fn of_backup(arn: Option<&str>) -> Result<JobArn, ApiError> {
         JobArn::read(ArnKind::Backup, arn.unwrap_or_default()).map_err(|fault| match fault {
             Fault::Shape => ArnKind::Backup.invalid(),

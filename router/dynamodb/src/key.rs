@@ -1,4 +1,4 @@
-//! Requests against the keys of tables and indexes: encoded keys and ranges, with DynamoDB's checks and texts.
+//! Validates requests against table and index schemas, with DynamoDB's messages, and encodes their keys and ranges.
 
 mod indexed;
 mod range;
@@ -27,7 +27,7 @@ pub fn item_key(schema: &KeySchema, item: &Attributes) -> Result<Vec<u8>, ApiErr
     checked_item_key(schema, item, refused)
 }
 
-/// As [`item_key`], for an item of a batch, where the texts for unsuitable keys differ.
+/// Like [`item_key`], with the error messages of batch writes.
 ///
 /// # Errors
 /// As [`item_key`].

@@ -1,8 +1,7 @@
-//! Turns the older parameters, from before there were expressions, into the same programs.
+//! Compiles the legacy parameters to the same programs as expressions.
 //!
-//! `Expected`, `QueryFilter` and `ScanFilter` become conditions, `AttributeUpdates` an update,
-//! `KeyConditions` key conditions, `AttributesToGet` a projection; from there on there is no
-//! difference. A request uses either kind of parameter, never both.
+//! `Expected`, `QueryFilter` and `ScanFilter` become conditions, `AttributeUpdates` an update, `KeyConditions` key
+//! conditions, and `AttributesToGet` a projection. A request cannot mix legacy parameters and expressions.
 
 use crate::attribute::{JsonValue, check_name};
 use crate::constraint::Constraints;
@@ -29,7 +28,7 @@ pub struct ConditionJson {
 /// Conditions by attribute.
 pub type ConditionsJson = BTreeMap<String, ConditionJson>;
 
-/// What is done with one attribute.
+/// The update of one attribute.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct UpdateJson {
@@ -37,11 +36,10 @@ pub struct UpdateJson {
     value: Option<JsonValue>,
 }
 
-/// Refuses a request that uses both kinds of parameter. Each parameter comes with its name and
-/// whether it is present.
+/// Rejects a mix of legacy parameters and expressions. Each entry is a parameter's name and whether it is present.
 ///
 /// # Errors
-/// DynamoDB's text, with the names.
+/// DynamoDB's message, with the names.
 pub fn check_mixed(legacy: &[(&str, bool)], expressions: &[(&str, bool)]) -> Result<(), ApiError> {
     let given = |list: &[(&str, bool)]| -> Vec<String> {
         list.iter().filter(|(_, given)| *given).map(|(name, _)| (*name).to_owned()).collect()
@@ -86,7 +84,7 @@ fn joined_by_or(operator: Option<&str>, conditions: usize) -> Result<bool, ApiEr
 /// The condition that `Expected` stands for.
 ///
 /// # Errors
-/// DynamoDB's texts for operators and operands that do not fit together.
+/// DynamoDB's messages for operators and operands that do not fit together.
 pub fn condition(
     conditions: Option<ConditionsJson>,
     operator: Option<&str>,
@@ -103,7 +101,7 @@ pub fn condition(
     Ok((!whole.tests.is_empty()).then_some(whole))
 }
 
-/// The condition that `QueryFilter` or `ScanFilter` stands for. What only `Expected` has is ignored in them.
+/// Compiles `QueryFilter` or `ScanFilter`, ignoring fields specific to `Expected`.
 ///
 /// # Errors
 /// As [`condition`].
@@ -119,7 +117,7 @@ pub fn filter(
     condition(Some(conditions), operator)
 }
 
-/// Notes the conditions of a filter that have no operator; `member` is the filter's name.
+/// Records filter conditions without an operator; `member` is the filter's name.
 pub fn require_operators(constraints: &mut Constraints, member: &str, filter: Option<&ConditionsJson>) {
     for (name, json) in filter.into_iter().flatten() {
         let path = format!("{member}.{name}.member.comparisonOperator");
@@ -202,7 +200,7 @@ fn values(
         _ => true,
     };
     let Some(first) = values.first() else { return Ok(values) };
-    // The first value speaks for all, but not for those of IN.
+    // Only the first value is checked, except for IN.
     let checked = if operator == "IN" { values.as_slice() } else { std::slice::from_ref(first) };
     if let Some(unsuited) = checked.iter().find(|value| !takes(value)) {
         return Err(ApiError::invalid_values(format_args!(
@@ -240,7 +238,7 @@ fn test(
         "BEGINS_WITH" => out.test(Test::BeginsWith(attribute(), next())),
         "CONTAINS" => out.test(Test::Contains(attribute(), next())),
         "NOT_CONTAINS" => {
-            // The condition is only about an attribute that exists.
+            // The condition requires the attribute to exist.
             out.test(Test::Exists(path.clone()));
             out.test(Test::Contains(attribute(), next()));
             out.combine(Logic::Not);
@@ -265,7 +263,7 @@ fn test(
 /// The update that `AttributeUpdates` stands for.
 ///
 /// # Errors
-/// DynamoDB's texts for actions and values that do not fit together.
+/// DynamoDB's messages for actions and values that do not fit together.
 pub fn update(updates: BTreeMap<String, UpdateJson>) -> Result<Update, ApiError> {
     let mut update = Update::default();
     for (name, UpdateJson { action, value }) in updates {
@@ -318,7 +316,7 @@ fn is_set(value: &AttributeValue) -> bool {
 /// The key conditions that `KeyConditions` stands for.
 ///
 /// # Errors
-/// DynamoDB's texts for operators that no key takes.
+/// DynamoDB's messages for operators that no key takes.
 pub fn key_conditions(conditions: ConditionsJson) -> Result<Vec<KeyCondition>, ApiError> {
     let one = |(name, json): (String, ConditionJson)| {
         let Some(operator) = json.comparison_operator else {

@@ -1,15 +1,14 @@
-//! DynamoDB's JSON on one side, the model's types on the other: decoding, validation, texts, encoding.
+//! Translates between DynamoDB's JSON and the model's types: decoding, validation, errors and encoding.
 //!
-//! - [`Operation`] is what the target header names; each has a request type in [`request`], decoded
-//!   from the body in one pass and checked before anything is done.
-//! - [`key`] resolves a request against a table's key schema into encoded keys and ranges.
-//! - [`partiql`] makes requests of statements.
-//! - [`reply`] writes answers straight from stored items, without decoding them.
-//! - [`ApiError`] is every error a caller sees; texts that clients match on are DynamoDB's own.
+//! - [`Operation`] comes from the target header. Each has a type in [`request`], decoded in one pass and validated up
+//!   front.
+//! - [`key`] resolves a request against a key schema into encoded keys and ranges.
+//! - [`partiql`] compiles statements into requests.
+//! - [`reply`] writes responses directly from stored items, without decoding them.
+//! - [`ApiError`] covers every error that callers see; messages that clients match on are DynamoDB's own.
 //!
-//! Parameters that DynamoDB has and this crate does not support yet are refused by name. Parameters
-//! that DynamoDB does not have are ignored, as the service does. This crate knows nothing of sockets,
-//! nor of where a table's items are.
+//! Unsupported DynamoDB parameters are rejected by name. Unknown parameters are ignored, as in DynamoDB. This crate
+//! knows nothing of sockets or routing.
 
 mod attribute;
 mod constraint;

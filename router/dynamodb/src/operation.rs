@@ -4,7 +4,7 @@ use crate::error::{ApiError, ErrorKind};
 
 /// The version of the API that every target begins with.
 const API: &str = "DynamoDB_20120810.";
-/// The same of DynamoDB Streams, which answers at an endpoint of its own.
+/// The target prefix of DynamoDB Streams, which has its own endpoint.
 const STREAMS: &str = "DynamoDBStreams_20120810.";
 
 /// The operations of the API that are not supported yet.
@@ -68,7 +68,7 @@ operations!(
     PutItem,
     /// Reads an item.
     GetItem,
-    /// Changes an item, or makes it.
+    /// Updates or creates an item.
     UpdateItem,
     /// Deletes an item.
     DeleteItem,
@@ -76,15 +76,15 @@ operations!(
     BatchGetItem,
     /// Replaces and deletes up to 25 items.
     BatchWriteItem,
-    /// Writes up to 100 items together or not at all.
+    /// Writes up to 100 items atomically.
     TransactWriteItems,
-    /// Reads up to 100 items as of one moment.
+    /// Reads a consistent snapshot of up to 100 items.
     TransactGetItems,
-    /// Carries out a statement of PartiQL.
+    /// Executes a PartiQL statement.
     ExecuteStatement,
-    /// Carries out up to 25 statements, each for itself.
+    /// Executes up to 25 independent statements.
     BatchExecuteStatement,
-    /// Carries out up to 100 statements together or not at all.
+    /// Executes up to 100 statements atomically.
     ExecuteTransaction,
     /// Reads consecutive items of one partition key.
     Query,
@@ -102,29 +102,29 @@ operations!(
     GetResourcePolicy,
     /// Removes a table's policy.
     DeleteResourcePolicy,
-    /// Tells how much throughput may be provisioned.
+    /// Returns the provisioned throughput limits.
     DescribeLimits,
-    /// Tells where to send requests.
+    /// Returns the endpoint address.
     DescribeEndpoints,
-    /// Has items of a table expire, or not any more.
+    /// Enables or disables TTL.
     UpdateTimeToLive,
-    /// Tells whether items of a table expire.
+    /// Returns the TTL status.
     DescribeTimeToLive,
-    /// Tells whether a table is backed up continuously.
+    /// Returns the point-in-time recovery status.
     DescribeContinuousBackups,
     /// Lists the streams of tables.
     ListStreams,
     /// Describes a stream and its shards.
     DescribeStream,
-    /// Returns a place in a shard of a stream.
+    /// Returns a position in a stream shard.
     GetShardIterator,
     /// Reads records of a shard.
     GetRecords,
-    /// Switches that on or off.
+    /// Enables or disables point-in-time recovery.
     UpdateContinuousBackups,
-    /// Makes a table of what another one held at a time.
+    /// Restores a table to a point in time, as a new table.
     RestoreTableToPointInTime,
-    /// Makes a backup of a table.
+    /// Creates a backup.
     CreateBackup,
     /// Describes a backup.
     DescribeBackup,
@@ -132,15 +132,15 @@ operations!(
     ListBackups,
     /// Deletes a backup.
     DeleteBackup,
-    /// Makes a table of a backup.
+    /// Creates a table from a backup.
     RestoreTableFromBackup,
-    /// Writes what a table held at a time to files.
+    /// Exports a table as of a point in time.
     ExportTableToPointInTime,
     /// Describes an export.
     DescribeExport,
     /// Lists exports.
     ListExports,
-    /// Makes a table of files.
+    /// Creates a table from files.
     ImportTable,
     /// Describes an import.
     DescribeImport,
@@ -149,7 +149,7 @@ operations!(
 );
 
 impl Operation {
-    /// Whether it changes no items, so that it may still be refused after it was carried out.
+    /// Whether it changes no items, and so can still be rejected after it has run.
     pub fn only_reads(self) -> bool {
         matches!(
             self,
@@ -162,7 +162,7 @@ impl Operation {
         )
     }
 
-    /// What the operation's target begins with.
+    /// The operation's target prefix.
     fn api(self) -> &'static str {
         match self {
             Operation::ListStreams

@@ -1,4 +1,4 @@
-//! Statements of PartiQL, which become requests like any other.
+//! Compiles PartiQL statements into ordinary requests.
 //!
 //! ```text
 //! select := SELECT ( * | path {, path} ) FROM name [ . index ] [ WHERE condition ]
@@ -10,9 +10,9 @@
 //! exists := EXISTS ( select )
 //! ```
 //!
-//! A statement is first read by itself, with its parameters in their places: [`Statement`] knows no table. Once the key
-//! of its table is known, it is planned. [`Statement::selection`] finds out which keys the condition leaves, and reads no
-//! others. [`Statement::write`] takes the whole key from the condition, and makes the rest the condition of the write.
+//! A [`Statement`] is first parsed and bound to its parameters, without a table. It is planned once the key schema is
+//! known. [`Statement::selection`] reads only the keys that the condition allows. [`Statement::write`] extracts the
+//! full key from the condition, and uses the rest as the write's condition.
 
 mod condition;
 mod lexer;

@@ -1,4 +1,4 @@
-//! Answers, written straight into the buffer that is sent, from stored items that are read in place.
+//! Responses, written directly into the send buffer from stored items read in place.
 
 use crate::error::{ApiError, ErrorKind};
 use crate::expression::Projection;
@@ -34,14 +34,14 @@ pub use transfers::*;
 /// The account in every ARN.
 pub(crate) const ACCOUNT: &str = "000000000000";
 
-/// Bytes of a text that are looked at together.
+/// Bytes of a string scanned per block.
 const BLOCK_BYTES: usize = 64;
 
 /// Writes a JSON string.
 pub fn write_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     for block in text.as_bytes().chunks(BLOCK_BYTES) {
-        // Looks at every byte, even behind one that is escaped: so the compiler can take many at once.
+        // No early exit, so that the compiler can vectorize the loop.
         match block.iter().fold(false, |found, byte| found | is_escaped(*byte)) {
             false => out.extend_from_slice(block),
             true => write_escaped(out, block),
@@ -161,7 +161,7 @@ fn write_value(out: &mut Vec<u8>, value: &ArchivedAttributeValue) {
     out.push(b'}');
 }
 
-/// Begins a member of the answer's object.
+/// Starts a member of the response object.
 fn member(out: &mut Vec<u8>, name: &str) {
     if out.last() != Some(&b'{') {
         out.push(b',');
@@ -169,7 +169,7 @@ fn member(out: &mut Vec<u8>, name: &str) {
     push(out, format_args!("\"{name}\":"));
 }
 
-/// Writes the parts of an item that are wanted.
+/// Writes the projected parts of an item.
 fn write_item(out: &mut Vec<u8>, item: &ItemView<'_>, projection: Option<&Projection>) {
     match projection {
         None => write_attributes(out, item.attributes()),
@@ -177,7 +177,7 @@ fn write_item(out: &mut Vec<u8>, item: &ItemView<'_>, projection: Option<&Projec
     }
 }
 
-/// Writes the answer of GetItem.
+/// Writes the response to GetItem.
 ///
 /// # Errors
 /// A stored item that is malformed.
@@ -197,21 +197,21 @@ pub fn write_get(
     Ok(())
 }
 
-/// What a write has done to its item.
+/// The result of a write.
 pub struct ItemWritten<'a> {
-    /// The item before, if it was asked for and there was one.
+    /// The old item, if requested and present.
     pub old: Option<&'a [u8]>,
-    /// The item afterwards, if it was asked for and there is one.
+    /// The new item, if requested and present.
     pub new: Option<&'a [u8]>,
     /// The paths that an update names.
     pub named: Option<&'a Projection>,
-    /// What it has used.
+    /// The consumed capacity.
     pub used: &'a CapacityParts,
     /// The size of its collection, if that was asked for and the table has local indexes.
     pub collection: Option<&'a CollectionSize>,
 }
 
-/// Writes the answer of PutItem, DeleteItem and UpdateItem.
+/// Writes the response to PutItem, DeleteItem and UpdateItem.
 ///
 /// # Errors
 /// A stored item that is malformed.
@@ -258,19 +258,19 @@ pub fn condition_failed(stored: Option<&[u8]>) -> Result<ApiError, ItemError> {
     Ok(error)
 }
 
-/// What a page of Query or Scan has found.
+/// The result of a Query or Scan page.
 pub struct PageReply<'a> {
-    /// What was asked for.
+    /// The request.
     pub request: &'a ReadPage,
     /// How many items were examined.
     pub scanned: u64,
-    /// The key attributes of the item examined last, if there may be more behind it.
+    /// The last evaluated key, if more items may follow.
     pub next: Option<&'a Attributes>,
-    /// What it has used.
+    /// The consumed capacity.
     pub used: &'a CapacityParts,
 }
 
-/// Writes the answer of Query and Scan.
+/// Writes the response to Query and Scan.
 ///
 /// # Errors
 /// A stored item that is malformed.
@@ -308,7 +308,7 @@ pub fn write_page<'a>(
     Ok(())
 }
 
-/// Writes the answer of BatchWriteItem: what was not done, the sizes of collections, and the units of each table.
+/// Writes the response to BatchWriteItem: unprocessed items, collection sizes, and consumed capacity per table.
 pub fn write_batch(
     out: &mut Vec<u8>,
     unprocessed: &[(&str, Vec<&BatchWrite>)],
@@ -332,15 +332,15 @@ pub fn write_batch(
 
 /// What BatchGetItem has read from one table.
 pub struct GotOfTable<I> {
-    /// The items that are there.
+    /// The items found.
     pub items: Vec<I>,
-    /// Capacity units consumed, in halves.
+    /// Consumed capacity, in half units.
     pub half_units: u64,
-    /// Places of the keys that were not read.
+    /// The indexes of unprocessed keys.
     pub left: Vec<usize>,
 }
 
-/// Writes the answer of BatchGetItem, from what was asked for and what was read for each table.
+/// Writes the response to BatchGetItem from each table's request and results.
 ///
 /// # Errors
 /// A stored item that is malformed.
@@ -406,7 +406,7 @@ fn write_asked_projection(out: &mut Vec<u8>, asked: &AskedProjection) {
     }
 }
 
-/// Writes attributes that are not stored.
+/// Writes decoded attributes.
 fn write_model(out: &mut Vec<u8>, attributes: &Attributes) {
     let stored = encode_item(attributes);
     let view = ItemView::parse(&stored).expect("encoded on the line above");

@@ -9,7 +9,7 @@ use std::ops::Deref;
 
 const ACCOUNT_DIGITS: usize = 12;
 
-/// The name of a table, which also remembers how the request wrote it, because answers repeat that.
+/// A table name that retains its original form, since responses echo it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableName {
     asked: String,
@@ -58,7 +58,7 @@ pub(crate) fn arn_format() -> String {
     )
 }
 
-/// The parts of an ARN behind its partition: vendor, region, account and resource.
+/// The parts of an ARN after its partition: vendor, region, account and resource.
 pub(crate) fn parts(arn: &str) -> Option<[&str; 4]> {
     let mut parts = arn.splitn(6, ':').skip(2);
     Some([parts.next()?, parts.next()?, parts.next()?, parts.next()?])
@@ -125,7 +125,7 @@ pub(crate) fn table_of_resource(arn: Option<&str>) -> Result<String, ApiError> {
     }
 }
 
-/// The answer to a request about a resource that does not exist.
+/// The error for a missing resource.
 pub fn resource_not_found(arn: &str) -> ApiError {
     let text = format!("Requested resource not found: ResourceArn: {arn} not found");
     ApiError::new(ErrorKind::ResourceNotFound, text)

@@ -1,24 +1,24 @@
-//! The answer to a request that is above what its table may use. Nothing else is called a throttle: SDKs wait long after
-//! one, so a shortage of the cluster itself has other errors.
+//! Throttling errors, for requests that exceed a table's throughput. SDKs back off for long after these, so cluster
+//! overload uses other errors.
 
 use crate::error::{ApiError, ErrorKind, ThrottlingReason};
 use crate::operation::Operation;
 use crate::reply::table_arn;
 use evenkeel_model::catalogue::{Rates, TableRow, is_hidden};
 
-/// What is used up.
+/// The exhausted limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exceeded {
-    /// What the whole table may use.
+    /// The table's throughput.
     Table,
-    /// What neighbouring keys of it may use.
+    /// A key range's throughput.
     KeyRange,
-    /// What a global index of it can follow: writes wait for one that is too far behind.
+    /// A global index's capacity: a lagging index applies backpressure to writes.
     Index,
 }
 
 impl ApiError {
-    /// The answer to an operation on items for which nothing is left.
+    /// The error for a throttled item operation.
     pub fn throttled(exceeded: Exceeded, operation: Operation, region: &str, table: &TableRow) -> ApiError {
         let Rates { read_units, write_units } = match table.throughput {
             Some(units) => Rates { read_units: Some(units.read_units), write_units: Some(units.write_units) },

@@ -1,6 +1,5 @@
-//! How long it takes to check a history of 10,000 operations by 16 clients on 100 keys, with 5 %
-//! unknown outcomes. Measured for a right history, for one with a wrong answer, and for a single hot
-//! key.
+//! How long it takes to check a history of 10,000 operations by 16 clients on 100 keys, with 5 % unknown outcomes.
+//! Measured for a right history, for one with a wrong response, and for a single hot key.
 //!
 //! `cargo bench -p evenkeel-history` prints the figures and fails if the first takes a second.
 
@@ -33,7 +32,7 @@ enum Client {
     Applied { id: u64, outcome: Outcome },
 }
 
-/// The history of a right store, which applies each operation between its beginning and its end.
+/// Records a correct store, which applies each operation between invocation and response.
 fn record(workload: Workload, seed: u64) -> History {
     let mut random = Random(seed);
     let mut history = History::new();

@@ -11,8 +11,7 @@ use std::rc::Rc;
 /// How long a check may take.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Most steps of the search for one key; the explanation may take as many again. A million take
-    /// about a tenth of a second.
+    /// Maximum search steps per key; the explanation may take as many again. A million take about 0.1 s.
     pub steps_per_key: u64,
 }
 
@@ -22,10 +21,10 @@ impl Default for Limits {
     }
 }
 
-/// What was found.
+/// The result of a check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Each key has an order that explains every answer.
+    /// Each key has an order that explains every response.
     Linearizable {
         /// How many keys were checked.
         keys: usize,
@@ -34,7 +33,7 @@ pub enum Verdict {
     },
     /// A key has no such order; this is the first one.
     Violation(Box<Explanation>),
-    /// The steps were not enough to decide these keys; no other key is wrong.
+    /// The step budget ran out on these keys; no other key has a violation.
     Undecided {
         /// The keys.
         keys: Vec<Rc<str>>,
@@ -42,7 +41,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Whether every key is known to be right.
+    /// Whether every key is known to be linearizable.
     pub fn is_linearizable(&self) -> bool {
         matches!(self, Verdict::Linearizable { .. })
     }

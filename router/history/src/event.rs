@@ -1,11 +1,9 @@
-//! The vocabulary of a history: what was asked, and how it ended.
+//! History events: requests and their outcomes.
 //!
-//! A key holds nothing or one number. A put writes a number, which a workload makes unique so that a read
-//! says which put it saw; an increment adds to the number, and makes it from 0 if there is none. A check
-//! of consistency needs no more of an item than this.
+//! A key is absent or holds one number, which is all that a consistency check needs. Workloads make each put's number
+//! unique, so that a read identifies the put it saw. An increment treats an absent key as 0.
 //!
-//! The serde form of these types is the format of a history file ([`crate::lines`]): a change of a name
-//! here is a change of that format.
+//! These types' serde form is the history file format ([`crate::lines`]), so renaming anything here changes it.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -14,13 +12,13 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Image {
-    /// Nothing. Every key begins like this.
+    /// No value; the initial state of every key.
     Absent,
     /// A number.
     Value(i64),
 }
 
-/// What a read is promised.
+/// A read's consistency guarantee.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Consistency {
@@ -38,19 +36,19 @@ pub enum Consistency {
 pub enum Request {
     /// Reads.
     Get {
-        /// How much is promised.
+        /// The consistency level.
         consistency: Consistency,
     },
-    /// Writes, whatever is there.
+    /// Writes unconditionally.
     Put {
         /// What to write.
         value: i64,
     },
-    /// Removes, whatever is there.
+    /// Deletes unconditionally.
     Delete,
     /// Writes if the key has the expected content.
     PutIf {
-        /// What must be there.
+        /// The expected content.
         expected: Image,
         /// What to write.
         value: i64,
@@ -62,49 +60,48 @@ pub enum Request {
     },
 }
 
-/// How an operation ended, as its client knows it. If nobody heard of an operation again, it has no
-/// outcome, which means the same as [`Unknown`](Outcome::Unknown).
+/// An operation's outcome as its client saw it. A missing outcome is equivalent to [`Unknown`](Outcome::Unknown).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Outcome {
     /// It took effect, once, between its invocation and its response.
     Ok {
-        /// What a read saw; what a put or a delete replaced and what an increment made, if the client asked.
+        /// The value read; or, if requested, a put's or delete's old value or an increment's result.
         returned: Option<Image>,
     },
     /// The condition did not hold at some moment between invocation and response; nothing was written.
     ConditionFailed {
-        /// What was there instead, if the client asked.
+        /// The actual content, if requested.
         found: Option<Image>,
     },
-    /// It was refused. It never took effect and never will.
+    /// Rejected. It never took effect and never will.
     Failed,
     /// It took effect once, or will do so at any later time, or never will.
     Unknown,
 }
 
-/// One line of a history: an operation begins, or is answered.
+/// One line of a history: an invocation or a response.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Event {
     /// A client sends a request.
     Invoke {
-        /// When. Two events at the same time are in no order.
+        /// The time. Simultaneous events are unordered.
         time: u64,
-        /// Who.
+        /// The client ID.
         client: u64,
-        /// Names the operation in the history.
+        /// The operation ID.
         id: u64,
         /// The key.
         key: String,
-        /// What is asked.
+        /// The request.
         request: Request,
     },
-    /// The client has its answer, or has given up waiting.
+    /// The client received a response or timed out.
     Respond {
         /// When; not before the invocation.
         time: u64,
-        /// Who; the client that asked.
+        /// The invoking client.
         client: u64,
         /// The operation.
         id: u64,
@@ -119,7 +116,7 @@ impl Request {
         !matches!(self, Request::Get { .. })
     }
 
-    /// Whether an operation of this kind can be answered like this, rightly or wrongly.
+    /// Whether this outcome is well formed for the request, whether or not it is correct.
     pub fn can_end_as(&self, outcome: &Outcome) -> bool {
         match (self, outcome) {
             (_, Outcome::Failed | Outcome::Unknown) => true,

@@ -1,12 +1,11 @@
-//! Why a history of one key is not linearizable, for a person to read.
+//! Readable explanations of why one key's history is not linearizable.
 //!
-//! There are two views. The *longest prefix* shows up to which answer an order still existed, and one such
-//! order. The *core* is a small set of operations that contradict each other, whatever the others did. An
-//! operation that only observes is left out of the core if the rest is a contradiction without it. A write
-//! is left out on two conditions. The rest must be a contradiction even if the write may take effect at
-//! any time or never. And nothing in the core may mention its value, because a read is no use to the
-//! reader without the write that it saw. Operations that began after the last answer that counts were too
-//! late to explain it, and are left out too.
+//! There are two views. The *longest prefix* shows the last response up to which an order exists, and one such order.
+//! The *core* is a small set of operations that contradict each other regardless of the rest. A read-only operation is
+//! dropped from the core if the contradiction remains without it. A write is dropped if the contradiction remains when
+//! it may take effect at any time or never, and if nothing in the core mentions its value, since a read makes no sense
+//! without the write it saw. Operations invoked after the last relevant response cannot explain it, and are dropped
+//! too.
 
 use crate::checker::Limits;
 use crate::event::{Consistency, Image, Request};
@@ -15,7 +14,7 @@ use crate::model::{Answer, Claim, INITIAL};
 use crate::search::{Budget, Found, Span, search};
 use std::fmt;
 
-/// Most operations of an order that are shown, counted from its end.
+/// Maximum operations shown from the end of an order.
 const ORDER_SHOWN_MAX: usize = 12;
 
 /// An operation in an order.
@@ -36,9 +35,9 @@ pub struct Explanation {
     pub operations: usize,
     /// An order of the longest prefix that has one; empty if none was found within the limits.
     pub prefix: Vec<Placed>,
-    /// The operation whose answer has no place in any order.
+    /// The operation whose response fits no order.
     pub culprit: Operation,
-    /// Operations that contradict each other, by beginning.
+    /// Operations that contradict each other, by invocation time.
     pub core: Vec<Operation>,
 }
 
@@ -65,14 +64,14 @@ pub(crate) fn explain(operations: &[&Operation], spans: &[Span], limits: Limits)
     }
 }
 
-/// The operations that ended, by when they did.
+/// The completed operations, by response time.
 fn by_end(spans: &[Span]) -> Vec<usize> {
     let mut ends: Vec<_> = (0..spans.len()).filter(|&index| spans[index].ended.is_some()).collect();
     ends.sort_by_key(|&index| (spans[index].ended, spans[index].invoked));
     ends
 }
 
-/// The history as it was known after the first `count` ends.
+/// The history as known after the first `count` responses.
 fn cut(spans: &[Span], ends: &[usize], count: usize) -> Vec<Span> {
     let mut prefix = spans.to_vec();
     for &index in &ends[count..] {

@@ -1,9 +1,8 @@
-//! What the store must hold when all is over.
+//! Checks on the store's final state.
 //!
-//! [`lost_writes`] is the plain form of "no acknowledged write is lost": it needs no search, so it gives
-//! an answer where a search would not, and it applies even to a store that is not linearizable.
-//! [`with_final_reads`] is the exact form: the final state is one more read of each key, and the history
-//! must be linearizable with it.
+//! [`lost_writes`] is the simple check that no acknowledged write is lost. It needs no search, so it always reaches a
+//! result, and applies even to a store that is not linearizable. [`with_final_reads`] is the exact check: it appends a
+//! read of each key, and the history must remain linearizable.
 
 use crate::event::{Consistency, Image, Outcome, Request};
 use crate::history::{History, Operation};
@@ -37,8 +36,8 @@ impl fmt::Display for LostWrite {
     }
 }
 
-/// Finds keys whose final image cannot come from any write that may have been the last, and yields one
-/// acknowledged write of each. A write that was followed by an acknowledged one cannot have been the last.
+/// Finds keys whose final image cannot come from any write that may have been the last, and returns one acknowledged
+/// write of each. A write that was followed by an acknowledged one cannot have been the last.
 pub fn lost_writes(history: &History, state: &FinalState) -> Vec<LostWrite> {
     let lost = |key: &std::rc::Rc<str>| {
         let found = state.get(&**key).copied().unwrap_or(Image::Absent);

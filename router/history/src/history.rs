@@ -1,8 +1,7 @@
-//! A history: the operations of all clients of a run, with when each began and ended.
+//! A history: the operations of all clients in a run, with invocation and response times.
 //!
-//! Every history is well formed: an operation begins once and ends at most once, after it began, for the
-//! client that asked, and in a way that such an operation can end. An event that breaks this is refused
-//! when it is added.
+//! Histories are well formed: an operation is invoked once and completes at most once, not earlier, for the same
+//! client, and with an outcome valid for its kind. Other events are rejected when added.
 
 use crate::event::{Event, Outcome, Request};
 use std::collections::HashMap;
@@ -11,15 +10,15 @@ use std::rc::Rc;
 /// One operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation {
-    /// Its name in the history.
+    /// The operation ID.
     pub id: u64,
-    /// Who asked.
+    /// The invoking client.
     pub client: u64,
-    /// For which key.
+    /// The key.
     pub key: Rc<str>,
-    /// For what.
+    /// The request.
     pub request: Request,
-    /// When.
+    /// The invocation time.
     pub invoked: u64,
     /// When it ended and how, if that was recorded.
     pub response: Option<(u64, Outcome)>,
@@ -82,17 +81,17 @@ pub enum EventFault {
         /// The operation.
         id: u64,
     },
-    /// The answer went to a client that did not ask.
+    /// The response went to another client.
     #[error("operation {id} of client {asked} is answered to client {answered}")]
     OtherClient {
         /// The operation.
         id: u64,
-        /// Who asked.
+        /// The invoking client.
         asked: u64,
-        /// Who got the answer.
+        /// The client that received the response.
         answered: u64,
     },
-    /// The answer is older than the question.
+    /// The response precedes the invocation.
     #[error("operation {id} began at {invoked} and ended earlier, at {responded}")]
     TimeGoesBack {
         /// The operation.
@@ -102,14 +101,14 @@ pub enum EventFault {
         /// When it ended.
         responded: u64,
     },
-    /// Such an operation cannot end so.
+    /// The outcome is invalid for this kind of request.
     #[error("operation {id}, {request}, cannot end as: {outcome}")]
     WrongOutcome {
         /// The operation.
         id: u64,
-        /// What was asked.
+        /// The request.
         request: Request,
-        /// How it is said to have ended.
+        /// The recorded outcome.
         outcome: Outcome,
     },
 }
@@ -120,7 +119,7 @@ impl History {
         History::default()
     }
 
-    /// Records that a client asks; returns the name of the operation.
+    /// Records an invocation and returns the operation ID.
     pub fn invoke(&mut self, time: u64, client: u64, key: &str, request: Request) -> u64 {
         let mut id = self.operations.len() as u64;
         while self.by_id.contains_key(&id) {
@@ -193,7 +192,7 @@ impl History {
         self.keys.get(key).into_iter().flatten().map(|&index| &self.operations[index])
     }
 
-    /// All events by time; at the same time beginnings come first.
+    /// All events by time; invocations come first on ties.
     pub fn events(&self) -> Vec<Event> {
         let mut events = Vec::with_capacity(2 * self.operations.len());
         for operation in &self.operations {

@@ -1,17 +1,15 @@
-//! Records what clients of a store saw, and checks whether a correct store could have shown it to them.
+//! Records client-observed histories and checks them for consistency.
 //!
-//! - [`event`] is the vocabulary: requests on one key each, and how they ended. [`History`] holds a whole
-//!   run; [`lines`] reads and writes it as JSON Lines, so that runs of real processes are checked like
-//!   simulated ones.
-//! - [`check`] decides linearizability, key by key: is there one order of the operations, consistent with
-//!   real time, in which a plain map would have given the same answers? The answer is yes, or no with an
-//!   [`Explanation`], or undecided if the allowed steps are used up. It is never wrong.
-//! - [`serial`] checks operations on several keys: whether they have an order at all.
-//! - [`final_state`] and [`reads`] check what linearizability does not cover: the content when all is
-//!   over, and reads that are allowed to be old.
+//! - [`event`] defines single-key requests and outcomes. [`History`] holds a run; [`lines`] stores it as JSON Lines, so
+//!   that real and simulated runs are checked alike.
+//! - [`check`] decides linearizability per key: whether some order consistent with real time gives the same responses
+//!   on a plain map. The result is yes, no with an [`Explanation`], or undecided if the step budget runs out. It is
+//!   never wrong.
+//! - [`serial`] checks multi-key operations for serializability.
+//! - [`final_state`] and [`reads`] cover the final state and reads that may be stale.
 //!
-//! This crate knows nothing of how a store works, of sockets or of clocks. Times are numbers chosen by the
-//! recorder of the history, and only their order counts.
+//! This crate knows nothing of store internals, sockets or clocks. The recorder chooses the timestamps, and only their
+//! order matters.
 
 mod checker;
 pub mod event;

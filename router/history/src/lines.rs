@@ -1,5 +1,4 @@
-//! Histories as JSON Lines: one [`Event`] a line, in any order that puts an operation's beginning before
-//! its end.
+//! Histories as JSON Lines: one [`Event`] per line, with each invocation before its response.
 //!
 //! ```text
 //! {"event":"invoke","time":10,"client":1,"id":7,"key":"a","request":{"put_if":{"expected":"absent","value":5}}}
@@ -8,8 +7,8 @@
 //! {"event":"respond","time":19,"client":2,"id":8,"outcome":{"ok":{"returned":{"value":5}}}}
 //! ```
 //!
-//! A line that is not an event, or does not fit the lines before it, is an error that gives the line's
-//! number, because a history with a hole would be judged wrongly. This includes empty lines.
+//! A malformed, empty or inconsistent line is an error that reports the line number, since skipping it could give a
+//! wrong verdict.
 
 use crate::event::Event;
 use crate::history::{EventFault, History};

@@ -6,8 +6,7 @@ use crate::history::Operation;
 /// A key before anything was written to it.
 pub(crate) const INITIAL: Image = Image::Absent;
 
-/// What a client says about an operation: what it asked, and what it was told. If the outcome is
-/// unknown, nothing is claimed about the answer.
+/// An operation's request and observed response. An unknown outcome claims no response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Claim {
     pub request: Request,
@@ -23,7 +22,7 @@ pub(crate) enum Answer {
 }
 
 impl Claim {
-    /// The claim about an operation; nothing if it was refused, and so had no part in the history.
+    /// An operation's claim; `None` if it was rejected and so had no effect.
     pub fn of(operation: &Operation) -> Option<Claim> {
         let answer = match operation.outcome() {
             Outcome::Ok { returned } => Answer::Ok(returned),
@@ -34,7 +33,7 @@ impl Claim {
         Some(Claim { request: operation.request, answer })
     }
 
-    /// The same operation with an unknown end.
+    /// The same operation with an unknown outcome.
     pub fn forgotten(self) -> Claim {
         Claim { request: self.request, answer: Answer::None }
     }

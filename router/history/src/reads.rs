@@ -1,14 +1,14 @@
-//! Reads that may be old, and what even they must not see.
+//! Checks for reads that may be stale.
 //!
-//! Both checks are sound, not complete: whatever they report is wrong for any order of the writes. They do
-//! not search for an order, so they decide every history in nearly linear time.
+//! Both checks are sound but not complete: anything they report is wrong for every order of the writes. They do no
+//! search, and run in nearly linear time.
 
 use crate::event::{Consistency, Image, Outcome, Request};
 use crate::history::{History, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// A read that saw something that nobody can have written.
+/// A read of a value that was never written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Unchosen {
     /// The read.
@@ -51,15 +51,13 @@ impl fmt::Display for WentBack {
     }
 }
 
-/// Reads of any consistency that saw a number which nobody can have written: of the writes that had begun
-/// and may have taken effect, none made it.
+/// Finds reads, of any consistency, of a number that no started and possibly applied write produced.
 ///
-/// If increments without a known result are among the writes, a number counts as written if some of them
-/// can have added up to it.
+/// With increments of unknown result, a number counts as written if some of them could add up to it.
 pub fn unchosen(history: &History) -> Vec<Unchosen> {
     let of_key = |key: &std::rc::Rc<str>| {
         let mut events: Vec<_> = history.of_key(key).collect();
-        // Writes by beginning, reads by end: a read sees what began before it was over.
+        // Sort writes by invocation and reads by response: a read can see any write that started before it ended.
         events.sort_by_key(|operation| match operation.request.writes() {
             true => (operation.invoked, false),
             false => (operation.ended().unwrap_or(u64::MAX), true),
@@ -121,9 +119,8 @@ impl Written {
     }
 }
 
-/// Session reads that saw a state which is certainly older than one that their client saw before. That is
-/// certain if every write that can have made the older state was over before any write began that can have
-/// made the other.
+/// Finds violations of monotonic session reads. A state is certainly older than another if every write that could have
+/// produced it ended before any write that could have produced the other began.
 pub fn went_back(history: &History) -> Vec<WentBack> {
     let mut found = Vec::new();
     for key in history.keys() {
@@ -160,8 +157,7 @@ fn backward(reads: &[&Operation], ages: &Ages) -> Vec<WentBack> {
     found
 }
 
-/// When the images of a key can have been made: from the first beginning to the last end of a write
-/// that makes them.
+/// For each image of a key, the span from the first invocation to the last response of the writes that produce it.
 struct Ages {
     made: BTreeMap<Image, (u64, u64)>,
     /// The same for increments without a known result, which can make any number.
@@ -170,7 +166,7 @@ struct Ages {
 
 impl Ages {
     fn of(operations: &[&Operation]) -> Ages {
-        // A key is absent before all time.
+        // A key is initially absent.
         let mut ages = Ages { made: BTreeMap::from([(Image::Absent, (0, 0))]), any: None };
         for write in operations.iter().filter(|operation| operation.may_have_written()) {
             let span = (write.invoked, write.ended().unwrap_or(u64::MAX));

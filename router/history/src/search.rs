@@ -38,7 +38,7 @@ pub(crate) enum Found {
     Order(Vec<usize>),
     /// There is no such order.
     Nothing,
-    /// The steps were used up before it was known.
+    /// The step budget ran out.
     OutOfSteps,
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn search(spans: &[Span], budget: &mut Budget) -> Found {
 /// The list's head; the nodes 2r + 1 and 2r + 2 are the beginning and the end of required operation r.
 const HEAD: usize = 0;
 
-/// An operation at a place where the search can go on from.
+/// A candidate for the next position in the order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Taken {
     /// The number of a required operation.
@@ -121,7 +121,7 @@ struct Search<'a> {
     image: Image,
     stack: Vec<Frame>,
     memo: HashSet<Box<[u64]>>,
-    /// The node at hand, as the memo holds it.
+    /// The current node, in its memoized form.
     node: Vec<u64>,
 }
 
@@ -164,7 +164,7 @@ impl<'a> Search<'a> {
         &self.spans[self.operation(taken)].claim
     }
 
-    /// Where to begin at a new node: with an operation that only observes and is right now, if there is one.
+    /// The first candidate at a new node: a read-only operation that is valid now, if any.
     fn first(&self) -> Cursor {
         let mut node = self.next[HEAD];
         while self.left > 0 && is_beginning(node) {
@@ -242,9 +242,8 @@ impl<'a> Search<'a> {
         if frame.only { Cursor::None } else { self.after(frame.taken) }
     }
 
-    /// Whether `taken`, which makes `after`, need not be tried behind the optional operation `last`: it
-    /// would have made the same without `last`, or the two could change places. Two optional operations are
-    /// kept in the order of their numbers.
+    /// Whether `taken`, which produces `after`, can be skipped after the optional operation `last`: the result is the
+    /// same without `last`, or the two commute. Two optional operations are kept in index order.
     fn redundant(&self, last: Frame, taken: Taken, after: Image) -> bool {
         let Taken::Optional(last_number) = last.taken else { return false };
         let Some(alone) = self.claim(taken).apply(last.before) else { return false };
@@ -265,8 +264,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Writes the node that `last` led to into `self.node`: a part of fixed length, then what differs from
-    /// "everything up to here is done, nothing behind".
+    /// Encodes the node that `last` led to into `self.node`: a fixed-length part, then the deviations from a fully
+    /// completed prefix.
     fn describe(&mut self, last: Frame) {
         self.node.clear();
         let (last_number, last_before) = match last.taken {
@@ -291,7 +290,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Undoes [`lift`](Self::lift); only right in the reverse order of lifting.
+    /// Undoes [`lift`](Self::lift). Must be called in reverse order.
     fn put_back(&mut self, number: usize) {
         for node in [end(number), beginning(number)] {
             let (before, behind) = (self.previous[node], self.next[node]);
@@ -319,8 +318,7 @@ fn number(node: usize) -> usize {
     (node - 1) / 2
 }
 
-/// The list of beginnings and ends by time, at the same time beginnings first. The last node's next is
-/// behind all nodes.
+/// Links invocations and responses by time, invocations first on ties. The last node points past the end.
 fn links(spans: &[Span], required: &[usize]) -> (Vec<usize>, Vec<usize>) {
     let nodes = 2 * required.len() + 1;
     let mut order: Vec<usize> = (1..nodes).collect();

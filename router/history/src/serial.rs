@@ -1,12 +1,10 @@
-//! Serializability of operations on several keys: is there one order of them in which each would have seen and left what it
-//! did?
+//! A serializability checker for multi-key operations.
 //!
-//! Whoever records the history knows in which order the versions of each key came, and which operations have made and read
-//! them. Then there is nothing to search for (Adya, "Weak Consistency", 1999): an operation comes before another one if it
-//! has made the version that the other one has read or replaced, or has read the version that the other one has replaced.
-//! An order exists if and only if no operation comes before itself.
+//! The recorder knows each key's version order, and which operations wrote and read each version, so no search is
+//! needed (Adya, "Weak Consistency", 1999). An operation precedes another if it wrote a version that the other read or
+//! replaced, or read a version that the other replaced. A serial order exists if and only if this graph is acyclic.
 //!
-//! Operations on a single key can never close such a circle, so they may be left out.
+//! Single-key operations cannot close a cycle, and may be omitted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -16,52 +14,52 @@ use std::fmt;
 pub struct Chain {
     /// The key.
     pub key: String,
-    /// What is known of each; those that no operation has made or read may be missing.
+    /// The versions; those that no operation wrote or read may be omitted.
     pub versions: Vec<Version>,
 }
 
-/// Who has to do with a version of a key.
+/// The writer and readers of one version.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Version {
-    /// The operation that has made it; nothing if that one does not matter.
+    /// The writer; `None` if it is irrelevant.
     pub writer: Option<u64>,
     /// The operations that have read it.
     pub readers: Vec<u64>,
 }
 
-/// What an operation has done with a key before another one.
+/// The kind of dependency between two operations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Way {
-    /// It has made what the other one has read.
+    /// Write-read: it wrote what the other read.
     MadeWhatIsRead,
-    /// It has made something that the other one has replaced.
+    /// Write-write: it wrote what the other replaced.
     Replaced,
-    /// It has read what the other one has replaced.
+    /// Read-write: it read what the other replaced.
     ReadBefore,
 }
 
-/// Why an operation comes before another one.
+/// A dependency edge.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Step {
     /// The operation.
     pub operation: u64,
-    /// What it has done before the next one.
+    /// Why it precedes the next one.
     pub way: Way,
-    /// With which key.
+    /// The key involved.
     pub key: String,
 }
 
-/// Operations each of which comes before the next one, and the last one before the first. So they have no order.
+/// A dependency cycle, which proves that no serial order exists.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Circle {
-    /// As few steps as there are from one of the operations back to itself.
+    /// The shortest path from one operation back to itself.
     pub steps: Vec<Step>,
 }
 
-/// For each operation those that come behind it, and why.
+/// Each operation's successors, with the dependency.
 type Behind<'a> = BTreeMap<u64, BTreeMap<u64, (Way, &'a str)>>;
 
-/// The shortest circle of operations that have no order; nothing if all of them have one.
+/// The shortest dependency cycle; `None` if the history is serializable.
 pub fn circle(chains: &[Chain]) -> Option<Circle> {
     let mut behind = Behind::new();
     for chain in chains {
@@ -71,7 +69,7 @@ pub fn circle(chains: &[Chain]) -> Option<Circle> {
     circles.min_by_key(|circle| circle.steps.len())
 }
 
-/// Takes note of who comes behind whom because of one key.
+/// Adds one key's dependency edges.
 fn follow<'a>(chain: &'a Chain, behind: &mut Behind<'a>) {
     let mut note = |one: u64, other: u64, way: Way| {
         if one != other {
@@ -92,7 +90,7 @@ fn follow<'a>(chain: &'a Chain, behind: &mut Behind<'a>) {
     }
 }
 
-/// The shortest way from an operation back to itself.
+/// The shortest cycle through an operation.
 fn way_back(first: u64, behind: &Behind<'_>) -> Option<Circle> {
     let (mut from, mut next) = (BTreeMap::new(), VecDeque::from([first]));
     while let Some(operation) = next.pop_front() {
@@ -148,7 +146,7 @@ impl fmt::Display for Circle {
 mod tests {
     use super::*;
 
-    /// A key with its versions, each with its writer and its readers. Writer 0 is none that matters.
+    /// A key's versions, as writer and readers. Writer 0 is irrelevant.
     fn chain(key: &str, versions: &[(u64, &[u64])]) -> Chain {
         let version = |&(writer, readers): &(u64, &[u64])| Version {
             writer: Some(writer).filter(|&writer| writer != 0),

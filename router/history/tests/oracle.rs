@@ -108,8 +108,7 @@ struct Running {
     abandoned: bool,
 }
 
-/// A history as a right store makes one: each operation is applied at a moment between its beginning and
-/// its end; abandoned ones at any time or never.
+/// A correct history: each operation applies between invocation and response; abandoned ones at any time or never.
 fn right_history(random: &mut Random) -> History {
     let (mut history, mut there) = (History::new(), Image::Absent);
     let clients = 2 + random.below(2);
@@ -145,8 +144,7 @@ fn right_history(random: &mut Random) -> History {
     history
 }
 
-/// Applies or ends an operation, perhaps too late for its client to hear of it; returns whether it is over
-/// for good.
+/// Applies or completes an operation, possibly after its client gave up. Returns whether it is finished.
 fn advance(
     random: &mut Random,
     history: &mut History,
@@ -191,7 +189,7 @@ fn apply(random: &mut Random, request: Request, there: &mut Image) -> Outcome {
     Outcome::Ok { returned: old }
 }
 
-/// The same history with some answers, times or operations changed.
+/// The same history with some responses, times or operations changed.
 fn mutated(random: &mut Random, history: &History) -> History {
     let mut changed = History::new();
     let victim = random.below(history.operations().len() as u64) as usize;

@@ -1,4 +1,4 @@
-//! Every kind of wrong answer is reported and explained; a similar right answer is not reported.
+//! Every kind of wrong response is reported and explained; a similar right response is not reported.
 
 mod common;
 

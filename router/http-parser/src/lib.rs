@@ -8,17 +8,17 @@ use http::{Method, Request};
 use httparse::{Header, Status};
 use std::mem::{self, MaybeUninit};
 
-/// Most bytes of a plain request, its head included.
+/// Maximum size of a fast-path request, including its head.
 pub const REQUEST_BYTES_MAX: usize = 16 * 1024;
-/// Most headers of a plain request.
+/// Maximum headers of a fast-path request.
 pub const HEADERS_MAX: usize = 32;
 
-/// Bytes are not a plain request.
+/// The request is not eligible for the fast path.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NotPlain;
 
-/// The plain request with which some bytes begin, and how many of them it takes; nothing if more of it has to come.
-/// `headers` is empty; the request takes its memory.
+/// Parses the first request and returns it with its length; `None` if incomplete. `headers` must be empty; the request
+/// reuses its allocation.
 pub fn first_request(
     read: &Bytes,
     headers: &mut HeaderMap,
@@ -52,8 +52,7 @@ pub fn first_request(
     Ok(Some((request, bytes)))
 }
 
-/// The length of a plain request's body; nothing if one of the headers says something about the body or the connection
-/// that is not plain.
+/// The body length; `None` if a body or connection header rules out the fast path.
 fn body_bytes(headers: &[Header<'_>]) -> Option<usize> {
     let mut length = None;
     for header in headers {

@@ -6,20 +6,20 @@ use std::str::FromStr;
 /// The address of a service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Address {
-    /// How it is spoken to.
+    /// The protocol.
     pub protocol: Protocol,
-    /// `host:port`; nothing for the seeds of the client's configuration.
+    /// `host:port`; `None` for the seeds of the client's configuration.
     pub authority: Option<String>,
 }
 
-/// How a system is spoken to.
+/// A service's protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
     /// The native protocol of this store.
     Quic,
     /// DynamoDB's API.
     Http,
-    /// The same over TLS.
+    /// DynamoDB's API over TLS.
     Https,
     /// Redis'.
     Redis,
@@ -31,7 +31,7 @@ impl Protocol {
     const ALL: [Protocol; 5] =
         [Protocol::Quic, Protocol::Http, Protocol::Https, Protocol::Redis, Protocol::Etcd];
 
-    /// The beginning of its URLs.
+    /// Its URL scheme.
     pub fn scheme(self) -> &'static str {
         match self {
             Protocol::Quic => "quic",
@@ -42,7 +42,7 @@ impl Protocol {
         }
     }
 
-    /// The port of URLs that name none.
+    /// The default port.
     pub(crate) fn port(self) -> Option<u16> {
         match self {
             Protocol::Quic => None,
@@ -77,7 +77,7 @@ impl FromStr for Address {
         if authority.contains(['/', '?', '#', '@']) {
             return Err("only a host and a port may follow".to_owned());
         }
-        // The last colon of an IPv6 address without brackets is none of a port.
+        // The last colon of an unbracketed IPv6 address does not start a port.
         let (host, port) = match authority.rsplit_once(':') {
             Some((host, port)) if !port.ends_with(']') => (host, Some(port)),
             _ => (authority, None),

@@ -1,4 +1,4 @@
-//! An endpoint of DynamoDB's API as its clients see it: connections with one request at a time, and signatures.
+//! A client for a DynamoDB API endpoint: request signing, and connections with one request at a time.
 
 use crate::{Address, Connection, Fault, FaultKind, Protocol};
 use bytes::Bytes;
@@ -25,17 +25,17 @@ const INVOCATION: HeaderName = HeaderName::from_static("amz-sdk-invocation-id");
 const ATTEMPT: HeaderName = HeaderName::from_static("amz-sdk-request");
 const JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
 const REGION_DEFAULT: &str = "us-east-1";
-/// Where Debian keeps the authorities that it trusts.
+/// Debian's CA bundle.
 const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 const CONNECTED_WITHIN: Duration = Duration::from_secs(10);
 /// How long an operation on tables may take.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
-/// Most of an answer that is shown to a person.
+/// Maximum characters of a response quoted in errors.
 const SHOWN_CHARACTERS_MAX: usize = 300;
-/// Errors by which DynamoDB says that more was asked for than it allows.
+/// DynamoDB's throttling errors.
 const THROTTLES: [&str; 3] =
     ["ProvisionedThroughputExceededException", "ThrottlingException", "RequestLimitExceeded"];
-/// Errors with a status of 4xx that may pass: the table is being made, or another request changes the item.
+/// Transient 4xx errors: the table is being created, or another request is changing the item.
 const PASSING: [&str; 3] =
     ["ResourceInUseException", "TransactionCanceledException", "TransactionConflictException"];
 
@@ -66,7 +66,7 @@ pub struct Endpoint {
     signer: Option<Signer>,
 }
 
-/// What requests are signed with.
+/// Signing credentials.
 #[derive(Clone, Debug)]
 struct Signer {
     key: AccessKey,
@@ -92,7 +92,7 @@ impl Signer {
     }
 }
 
-/// An answer, whatever it says.
+/// A response of any status.
 #[derive(Debug)]
 pub struct Answer {
     /// The HTTP status.
@@ -115,18 +115,18 @@ impl Endpoint {
         Endpoint::with_key(&address, None, None).expect("an IP address is a valid host")
     }
 
-    /// The endpoint at an address, with this access key and region, or without signatures. Its certificate must come from
-    /// one of the authorities in the file `ca`, or from those that the system trusts.
+    /// Creates an endpoint, optionally signing with this access key and region. Its certificate is verified against the
+    /// file `ca` or the system's CAs.
     ///
     /// # Errors
-    /// If the certificates of authorities cannot be used.
+    /// If the CA certificates are unusable.
     pub fn with_key(
         address: &Address,
         key: Option<(AccessKey, &str)>,
         ca: Option<&Path>,
     ) -> Result<Endpoint, EndpointError> {
         let authority = address.authority.clone().unwrap_or_default();
-        // As SDKs sign it: without the port that goes without saying.
+        // SDKs sign the host without the default port.
         let usual_port = address.protocol.port().map_or_else(String::new, |port| format!(":{port}"));
         let host = authority.strip_suffix(&usual_port).unwrap_or(&authority);
         let host = HeaderValue::from_str(host).map_err(|_| EndpointError::Host(authority.clone()))?;
@@ -136,7 +136,7 @@ impl Endpoint {
         Ok(Endpoint { authority, host, tls, signer })
     }
 
-    /// The same endpoint at one of the addresses that its name leads to: name and certificate stay.
+    /// This endpoint pinned to one resolved address, with the same host name and certificate check.
     pub fn at(&self, address: SocketAddr) -> Endpoint {
         Endpoint { authority: address.to_string(), ..self.clone() }
     }
@@ -190,7 +190,7 @@ pub fn attempt_headers(invocation: &str, number: u32, max: u32) -> HeaderMap {
     HeaderMap::from_iter([(INVOCATION, value(invocation)), (ATTEMPT, value(&attempt))])
 }
 
-/// TLS with a server whose certificate comes from one of these authorities, or of those that the system trusts.
+/// A TLS configuration that trusts these CAs, or the system's.
 ///
 /// # Errors
 /// If the file cannot be read, or has no certificate that can be used.
@@ -219,7 +219,7 @@ fn lost(error: &std::io::Error) -> Fault {
     Fault { kind: FaultKind::Unanswered, code: "connection lost".to_owned(), message }
 }
 
-/// The connections of one thread to an endpoint. There are as many as requests in flight, up to a limit. Beyond it
+/// One thread's connection pool for an endpoint. It has one connection per in-flight request, up to a limit; further
 /// requests wait.
 pub struct Connections {
     endpoint: Endpoint,
@@ -229,7 +229,7 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// Connects once, so that an endpoint that is not there is noticed now.
+    /// Connects immediately, to detect an unreachable endpoint early.
     ///
     /// # Errors
     /// If it cannot be reached.
@@ -246,7 +246,7 @@ impl Connections {
         Connections { endpoint, idle: RefCell::default(), room, day_keys: RefCell::default() }
     }
 
-    /// Sends an operation, and yields the answer, whatever it says.
+    /// Sends an operation and returns the response, whatever its status.
     ///
     /// # Errors
     /// If there is none.
@@ -257,7 +257,7 @@ impl Connections {
     /// As [`Connections::send`], with further headers. They are signed, too.
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If there is no response.
     pub async fn send_with(
         &self,
         operation: &str,
@@ -270,20 +270,20 @@ impl Connections {
         let mut connection = self.connection().await?;
         let response = connection.send(request, usize::MAX).await.map_err(|error| lost(&error))?;
         let (head, body) = response.into_parts();
-        // If the answer is given up before, its connection ends.
+        // If the request is cancelled earlier, its connection closes.
         self.idle.borrow_mut().push(connection);
         Ok(Answer { status: head.status.as_u16(), headers: head.headers, body })
     }
 
-    /// Sends an operation that must succeed, and yields the answer's JSON.
+    /// Sends an operation and returns the JSON of a successful response.
     ///
     /// # Errors
-    /// If there is no answer, or a refusal.
+    /// If there is no response, or an error response.
     pub async fn ask(&self, operation: &str, body: impl Into<Bytes>) -> Result<Bytes, Fault> {
         self.send(operation, body).await?.success()
     }
 
-    /// The same for operations on tables, which may take long but not for ever.
+    /// Sends a table operation, with a long timeout.
     ///
     /// # Errors
     /// As [`Connections::ask`].
@@ -298,7 +298,7 @@ impl Connections {
         serde_json::from_slice(&answer).map_err(|_| refusal(200, &answer))
     }
 
-    /// Ends all connections that nobody uses.
+    /// Closes all idle connections.
     pub fn close(&self) {
         self.idle.borrow_mut().clear();
     }
@@ -316,10 +316,10 @@ impl Connections {
 }
 
 impl Answer {
-    /// The JSON of a success.
+    /// The JSON of a successful response.
     ///
     /// # Errors
-    /// The refusal, if it is one.
+    /// If it is an error response.
     pub fn success(self) -> Result<Bytes, Fault> {
         if self.status == 200 { Ok(self.body) } else { Err(refusal(self.status, &self.body)) }
     }
@@ -330,7 +330,7 @@ pub fn is_throttled(error_type: &str) -> bool {
     THROTTLES.iter().any(|name| error_type.ends_with(name))
 }
 
-/// What an answer counts as that is no success.
+/// Classifies an error response.
 fn refusal(status: u16, body: &[u8]) -> Fault {
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let code = match json["__type"].as_str() {
@@ -342,7 +342,7 @@ fn refusal(status: u16, body: &[u8]) -> Fault {
     let message = said.unwrap_or_else(|| String::from_utf8_lossy(body).into_owned());
     let kind = match status {
         _ if is_throttled(&code) => FaultKind::Throttled,
-        // A proxy that is short of time or room says so by these.
+        // Proxies return these on timeout or overload.
         408 | 429 => FaultKind::Refused,
         400..=499 if !PASSING.contains(&&*code) => FaultKind::Final,
         _ => FaultKind::Refused,

@@ -1,5 +1,4 @@
-//! Access keys of users for programs that use the API themselves. Their secrets are made here and sealed before they
-//! leave.
+//! Access keys for tools that call the API. Secrets are generated and encrypted locally.
 
 use evenkeel_authentication::access_key::open_secret;
 use evenkeel_authentication::{AccessKey, SealError, SealingKey};
@@ -9,10 +8,10 @@ use evenkeel_model::catalogue::Rights;
 /// Why a user has no access key that can be used.
 #[derive(Debug, thiserror::Error)]
 pub enum UserKeyError {
-    /// The cluster said no, or nothing.
+    /// The cluster request failed.
     #[error(transparent)]
     Cluster(#[from] evenkeel_client::Error),
-    /// The key file is not the one that the user was made with.
+    /// The user was created with another key file.
     #[error("cannot decrypt the secret of user {user}: {source}; restore users.key, or delete the user")]
     Secret {
         /// The user.
@@ -22,7 +21,7 @@ pub enum UserKeyError {
     },
 }
 
-/// A new access key, and the same as the cluster may know it.
+/// A new access key, and its encrypted form for the cluster.
 fn sealed_key(sealing: &SealingKey, user: &str) -> (AccessKey, NewAccessKey) {
     let key = AccessKey::generate();
     let sealed = NewAccessKey { id: key.id.clone(), sealed_secret: key.seal(sealing, user) };
@@ -44,7 +43,7 @@ pub async fn give_key(
     Ok(key)
 }
 
-/// Makes a user with these rights; yields its access key.
+/// Creates a user with these permissions and returns the access key.
 ///
 /// # Errors
 /// Those of the cluster.
@@ -60,7 +59,7 @@ pub async fn create_with(
     Ok(key)
 }
 
-/// The newest access key of a user, who is made if there is none: with these rights, or with all.
+/// Returns a user's newest access key. A missing user is created with these permissions, or with all.
 ///
 /// # Errors
 /// See [`UserKeyError`].

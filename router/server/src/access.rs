@@ -1,7 +1,7 @@
-//! Who may use the API: verifies each request's signature with the access keys of the catalogue.
+//! Authentication: verifies each request's signature against the catalogue's access keys.
 //!
-//! A router has the sealed secrets and the key from the key file. Between requests it keeps only day
-//! keys. A secret is opened to derive a day key, and then forgotten.
+//! A router holds the encrypted secrets and the key from the key file. It decrypts a secret only to derive a daily
+//! signing key, and caches only that.
 
 use crate::answer::told;
 use crate::beside::sized;
@@ -19,10 +19,10 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The result of checking a request's signature, as it is counted.
+/// The result of a signature check, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The signature is that of a user.
+    /// The signature is valid.
     Verified,
     /// There is no signature.
     Missing,
@@ -30,7 +30,7 @@ pub enum Verdict {
     Wrong,
     /// It could not be checked.
     Unchecked,
-    /// The user may not do what the request asks for. Such a request is counted as verified too.
+    /// The user lacks permission. The request also counts as verified.
     Forbidden,
 }
 
@@ -54,19 +54,19 @@ impl Verdict {
 /// Checks the requests of one worker.
 pub struct Access {
     mode: AuthenticationMode,
-    /// Says whether wrong signatures are refused, unless the mode is off.
+    /// Determines whether invalid signatures are rejected, unless the mode is off.
     live: Arc<Live>,
     key: Option<Arc<SealingKey>>,
     days: RefCell<DayKeys>,
     verdicts: [Cell<u64>; Verdict::ALL.len()],
 }
 
-/// Why a request is refused.
+/// Why a request is rejected.
 enum Refused {
     Signature(AuthenticationError),
     /// The catalogue could not be read.
     Cluster(evenkeel_client::Error),
-    /// A secret could not be opened.
+    /// A secret could not be decrypted.
     Secret(String),
 }
 
@@ -77,7 +77,7 @@ impl From<AuthenticationError> for Refused {
 }
 
 impl Access {
-    /// Checks requests in this mode. `key` opens secrets; it is required unless the mode is off.
+    /// Creates a verifier. `key` decrypts secrets, and is required unless the mode is off.
     pub fn new(mode: AuthenticationMode, live: Arc<Live>, key: Option<Arc<SealingKey>>) -> Access {
         Access { mode, live, key, days: RefCell::default(), verdicts: Default::default() }
     }
@@ -87,10 +87,10 @@ impl Access {
         Verdict::ALL.into_iter().zip(self.verdicts.iter().map(Cell::get))
     }
 
-    /// Checks that the key file opens the secrets of the existing users.
+    /// Checks that the key file decrypts the existing users' secrets.
     ///
     /// # Errors
-    /// What to do about it.
+    /// A message with the remedy.
     pub fn check_key(&self, client: &Client) -> Result<(), String> {
         let (Some(key), Some((id, known))) = (&self.key, client.some_access_key()) else { return Ok(()) };
         let opened = open_secret(key, &known.user, &id, &known.sealed_secret);
@@ -103,10 +103,10 @@ impl Access {
         })
     }
 
-    /// Lets a request pass, or not; tells who sent it.
+    /// Authenticates a request and returns its caller.
     ///
     /// # Errors
-    /// The error that the client is told.
+    /// The error to send to the client.
     pub async fn check(&self, client: &Client, parts: &Parts, body: &Bytes) -> Result<Caller<'_>, ApiError> {
         let is_held = self.live.is_enforced();
         let forbidden = &self.verdicts[Verdict::Forbidden as usize];
@@ -170,7 +170,7 @@ impl Access {
 /// The owner of the secret with which a request is signed.
 enum Owner {
     User(Arc<KnownKey>),
-    /// A session has the rights that its user has now.
+    /// A session has its user's current permissions.
     Session(Session, Arc<Rights>),
 }
 

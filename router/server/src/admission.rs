@@ -1,11 +1,9 @@
-//! How much a router takes on at once.
+//! Router overload protection.
 //!
-//! Once the cluster is busy, more work under way makes all of it slower, until clients give up on answers that were
-//! nearly ready. So large requests wait until there is room for them, and are carried out in the order of their
-//! arrival. The room follows the time that they take: it shrinks while they are slow and grows while they are fast.
-//! Large answers to reads take memory until their clients have read them. A request that finds no room is refused with
-//! status 503: that is a shortage of ours, and no quota of the table's owner. Small requests cost little and are never
-//! held up.
+//! On a busy cluster, more in-flight work slows everything, until clients time out on nearly finished requests. So
+//! large requests queue in FIFO order for an adaptive byte budget, which shrinks while they are slow and grows while
+//! they are fast. Large read responses hold memory until the client has read them. A request that gets no budget is
+//! rejected with status 503, since this is overload and not a table quota. Small requests are cheap and never wait.
 
 use crate::answer::Answer;
 use crate::beside::AT_ONCE_BYTES_MAX;
@@ -17,17 +15,16 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// Room for large requests at the beginning, at least and at most.
+/// The initial, minimum and maximum budget for large requests.
 const REQUEST_BYTES: usize = 4 << 20;
 const REQUEST_BYTES_MIN: usize = 1 << 20;
 const REQUEST_BYTES_MAX: usize = 256 << 20;
-/// How long a large request takes when the cluster is busy but not overloaded. After 0.3 s the cluster's members begin
-/// to repeat unanswered messages.
+/// The latency of a large request on a busy but not overloaded cluster. Replicas start retransmitting after 0.3 s.
 const BUSY: Duration = Duration::from_millis(200);
-/// How long a request waits for room.
+/// How long a request waits for admission.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The room of all workers.
+/// The budgets shared by all workers.
 #[derive(Clone)]
 pub struct Admission {
     requests: Arc<Requests>,
@@ -36,20 +33,20 @@ pub struct Admission {
     patience: Duration,
 }
 
-/// Room for large requests, which follows how long they take.
+/// The latency-adaptive budget for large requests.
 struct Requests {
     free: Arc<Semaphore>,
     bytes: AtomicUsize,
 }
 
-/// Room that a large request has until this is dropped.
+/// A large request's permit, released on drop.
 pub struct Taken {
     room: Option<OwnedSemaphorePermit>,
     requests: Arc<Requests>,
     since: Instant,
 }
 
-/// An answer that takes memory until it is sent.
+/// A response that holds memory budget until it is sent.
 struct Kept {
     body: Bytes,
     _room: OwnedSemaphorePermit,
@@ -62,7 +59,7 @@ impl AsRef<[u8]> for Kept {
 }
 
 impl Requests {
-    /// Learns from how long a request of this size took; yields how much of its room is given up.
+    /// Adapts the budget to a request's latency. Returns how much of its permit to retire.
     fn learn(&self, bytes: usize, took: Duration) -> usize {
         let now = self.bytes.load(Ordering::Relaxed);
         if took > BUSY {
@@ -70,7 +67,7 @@ impl Requests {
             self.bytes.fetch_sub(less, Ordering::Relaxed);
             return less;
         }
-        // Room that nobody waits for need not grow.
+        // Grow only when the budget is contended.
         if self.free.available_permits() < REQUEST_BYTES_MIN && now < REQUEST_BYTES_MAX {
             self.bytes.fetch_add(bytes / 8, Ordering::Relaxed);
             self.free.add_permits(bytes / 8);
@@ -88,19 +85,19 @@ impl Drop for Taken {
 }
 
 impl Admission {
-    /// Room for this many bytes of large answers.
+    /// Creates the budgets, with this limit on buffered large responses.
     pub fn new(answer_bytes_max: usize) -> Admission {
         let free = Arc::new(Semaphore::new(REQUEST_BYTES));
         let requests = Arc::new(Requests { free, bytes: AtomicUsize::new(REQUEST_BYTES) });
-        // Whoever wants no limit writes the largest number.
+        // Operators disable the limit by setting a huge value.
         let answers = Arc::new(Semaphore::new(answer_bytes_max.min(Semaphore::MAX_PERMITS)));
         Admission { requests, answers, answer_bytes_max, patience: PATIENCE }
     }
 
-    /// Waits for room for a request with a body of this length, if it is large.
+    /// Waits for admission, if the body is large.
     ///
     /// # Errors
-    /// There was none for a while.
+    /// If the wait times out.
     pub async fn request(&self, bytes: usize) -> Result<Option<Taken>, ApiError> {
         if bytes <= AT_ONCE_BYTES_MAX {
             return Ok(None);
@@ -114,7 +111,7 @@ impl Admission {
         }
     }
 
-    /// Takes memory for an answer to a read until it is sent. If there is none, yields the answer that says so.
+    /// Reserves memory for a read response until it is sent, or returns an error response instead.
     pub fn answer(&self, answer: Answer) -> Answer {
         let bytes = answer.body.len().min(self.answer_bytes_max);
         if answer.body.len() <= AT_ONCE_BYTES_MAX {

@@ -1,7 +1,7 @@
-//! Answers of the HTTP front: bodies, headers, and which error of the client is which error of the API.
+//! HTTP responses: bodies, headers, and the mapping from native client errors to API errors.
 //!
-//! Callers learn whose fault it was and whether to try again. Which node failed, and where it is, stands in the
-//! router's log at the level `debug`, under the request's id.
+//! Callers learn whose fault it was and whether to retry. The failed node and its address appear only in the router's
+//! `debug` log, under the request ID.
 
 use bytes::Bytes;
 use evenkeel_client::Error;
@@ -12,12 +12,12 @@ use hyper::{Response, StatusCode};
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const CRC32: HeaderName = HeaderName::from_static("x-amz-crc32");
-/// The usual type of bodies. Requests may name this or [`JSON`], and answers name the same.
+/// The usual content type. Requests may use this or [`JSON`], and responses echo it.
 pub const AMZ_JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
-/// The other type of bodies.
+/// The alternative content type.
 pub const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// An answer before it has headers.
+/// A response without headers.
 pub struct Answer {
     /// The HTTP status.
     pub status: u16,
@@ -26,7 +26,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// An answer that went well.
+    /// A successful response.
     pub fn done(body: Vec<u8>) -> Answer {
         Answer { status: 200, body: body.into() }
     }
@@ -59,7 +59,7 @@ impl From<ApiError> for Answer {
     }
 }
 
-/// The API's error for a client's, where the operation has no text of its own for it.
+/// The default mapping from a client error to an API error.
 pub fn api_error(error: Error) -> ApiError {
     let kind = match &error {
         Error::TableNotFound { .. } => return ApiError::table_not_found(),
@@ -92,7 +92,7 @@ pub fn api_error(error: Error) -> ApiError {
     ApiError::new(kind, told(&error)).because(error.to_string())
 }
 
-/// What callers are told of an error.
+/// The caller-visible message of an error.
 pub fn told(error: &Error) -> String {
     let text = match error {
         Error::Unavailable { .. }
@@ -107,7 +107,7 @@ pub fn told(error: &Error) -> String {
             "The data is corrupt on disk and no other replica is reachable; nothing was done"
         }
         Error::Forbidden { .. } | Error::Internal { .. } => "Internal error",
-        // These speak of the request, or of when to try it again.
+        // These describe only the request, or when to retry it.
         Error::TableNotFound { .. }
         | Error::TableExists { .. }
         | Error::TableInUse { .. }

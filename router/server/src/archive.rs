@@ -1,4 +1,4 @@
-//! What a router has of the archive: each worker a way to its store, and all of them together so much to do at a time.
+//! The router's archive access: an object store client per worker, and shared concurrency limits.
 
 use crate::answer::api_error;
 use crate::config::ArchiveSection;
@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-/// Backups that are made at the same time.
+/// Maximum concurrent backups.
 const BACKUPS_MAX: usize = 50;
-/// Exports and imports that are under way at the same time. Each takes a thread, and some memory.
+/// Maximum concurrent exports and imports. Each uses a thread and some memory.
 const JOBS_MAX: usize = 4;
 /// Objects that a request reads at the same time.
 const READ_AT_ONCE: usize = 16;
@@ -27,17 +27,17 @@ const CHECKS_AT_ONCE: usize = 64;
 /// The nodes of a new cluster create the marker within this time.
 const MARKER_GRACE: Duration = Duration::from_secs(1);
 
-/// A worker's way to the archive.
+/// A worker's handle to the archive.
 pub struct Archive {
-    /// Whose archive it is.
+    /// The cluster that owns it.
     pub cluster: ClusterId,
-    /// The store with it.
+    /// Its object store.
     pub store: Store,
-    /// What all workers have in common.
+    /// State shared by all workers.
     pub shared: Arc<Shared>,
 }
 
-/// What all workers have in common.
+/// State shared by all workers.
 pub struct Shared {
     section: ArchiveSection,
     marker: Arc<Marker>,
@@ -49,17 +49,17 @@ pub struct Shared {
     pub stop: watch::Receiver<bool>,
 }
 
-/// Backups, exports or imports that are looked for.
+/// A listing query for backups, exports or imports.
 pub struct Sought<'a> {
     /// Their folder.
     pub folder: &'a str,
-    /// What the list begins behind, as far as it is given.
+    /// The ID to start after.
     pub after: Option<JobId>,
-    /// The first time of interest, in milliseconds since the Unix epoch.
+    /// The inclusive start time, in Unix milliseconds.
     pub from_ms: Option<u64>,
-    /// The first one behind.
+    /// The exclusive end time.
     pub to_ms: Option<u64>,
-    /// How many will do.
+    /// Maximum results.
     pub limit: usize,
 }
 
@@ -67,7 +67,7 @@ fn open(section: &StoreSection) -> Result<Store, StoreError> {
     Store::open_retrying(section, |name| std::env::var(name).ok())
 }
 
-/// Whether any node archives its log.
+/// Whether any node archives its WAL.
 async fn nodes_archive(client: &Client) -> Result<bool, ApiError> {
     let cores = client.archive_states().await.map_err(api_error)?;
     Ok(cores.iter().any(|core| core.state.as_ref().is_ok_and(|state| state.is_on)))
@@ -98,7 +98,7 @@ impl Archive {
         Ok(Archive { cluster, store, shared: Arc::new(shared) })
     }
 
-    /// A way of its own for another thread: connections belong to the one that has made them.
+    /// Creates a separate handle for another thread, since connections belong to the thread that opened them.
     ///
     /// # Errors
     /// See [`StoreError`].
@@ -107,10 +107,10 @@ impl Archive {
         Ok(Archive { cluster: self.cluster, store, shared: self.shared.clone() })
     }
 
-    /// Has nodes keep archives that do so only if somebody wants that.
+    /// Enables archiving on nodes that archive only on demand.
     ///
     /// # Errors
-    /// The store does not do its part.
+    /// If the object store fails.
     pub async fn switch_on(&self, client: &Client) -> Result<(), ApiError> {
         if !self.is_recognised().await? && nodes_archive(client).await? {
             // This may be an empty mount point.
@@ -174,7 +174,7 @@ impl Archive {
         Ok(())
     }
 
-    /// A place among the backups that are being made.
+    /// Acquires a permit for a backup.
     ///
     /// # Errors
     /// A LimitExceededException if there is none.
@@ -184,7 +184,7 @@ impl Archive {
         self.shared.backups.clone().try_acquire_owned().map_err(|_| full())
     }
 
-    /// A place among the exports and imports that are under way.
+    /// Acquires a permit for an export or import.
     ///
     /// # Errors
     /// A LimitExceededException if there is none.
@@ -197,10 +197,10 @@ impl Archive {
         self.shared.jobs.clone().try_acquire_owned().map_err(|_| full())
     }
 
-    /// A bucket.
+    /// Opens a bucket.
     ///
     /// # Errors
-    /// This router has none, or there cannot be one of this name.
+    /// If no buckets are configured, or the name is invalid.
     pub fn bucket(&self, name: &str) -> Result<Store, ApiError> {
         let Some(section) = self.shared.section.bucket(name) else {
             return Err(unavailable("archive.buckets is not set in this router's configuration"));
@@ -210,8 +210,8 @@ impl Archive {
 }
 
 impl Sought<'_> {
-    /// The first of them, the oldest first, as `read` gives out those that are wanted. At most as many are looked at as one
-    /// call of the store lists. If there may be more, the last one that was looked at is yielded, too.
+    /// Returns the entries that `read` accepts, oldest first, scanning at most one listing page. If there may be more,
+    /// also returns the last one scanned.
     ///
     /// # Errors
     /// Those of `read`, and of the store.
@@ -260,12 +260,12 @@ fn limit(text: String) -> ApiError {
     ApiError::new(ErrorKind::LimitExceeded, text)
 }
 
-/// The answer where no archive is kept.
+/// The error when there is no archive.
 pub fn unavailable(reason: &str) -> ApiError {
     ApiError::new(ErrorKind::ContinuousBackupsUnavailable, format!("Backups are not available: {reason}"))
 }
 
-/// The API's error for one of an object store.
+/// Maps an object store error to an API error.
 pub fn store_error(error: ObjectError) -> ApiError {
     let text = "The archive's object store is unavailable; try again later";
     ApiError::new(ErrorKind::ServiceUnavailable, format!("{text} ({error})")).because(error.to_string())

@@ -1,15 +1,13 @@
-//! Work that grows with a request or its answer: small work is done at once, large work outside the
-//! worker's thread.
+//! Offloads work on large requests and responses from the worker thread.
 //!
-//! A worker serves many connections on one thread. Work that takes milliseconds, such as reading or
-//! writing megabytes of JSON, would delay every other connection. So it runs on a thread of the worker's
-//! pool. Only its size decides this, never how busy the worker is.
+//! A worker serves many connections on one thread, and milliseconds spent on megabytes of JSON would delay them all.
+//! Such work runs on the worker's thread pool. The choice depends only on size, never on load.
 
 use bytes::Bytes;
 use evenkeel_dynamodb::ApiError;
 use std::panic::resume_unwind;
 
-/// Most bytes that the worker handles itself; they take it a few hundred microseconds.
+/// Maximum bytes handled inline; they take a few hundred microseconds.
 pub const AT_ONCE_BYTES_MAX: usize = 64 * 1024;
 /// Threads of a worker's pool; more large requests wait for one.
 pub const THREADS: usize = 2;

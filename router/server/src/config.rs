@@ -27,7 +27,7 @@ pub struct RouterConfig {
     pub log: LogFormat,
     /// The DynamoDB API.
     pub http: HttpSection,
-    /// The throughput of tables that their owners have set.
+    /// Enforcement of table throughput limits.
     #[serde(default)]
     pub admission: AdmissionSection,
     /// The admin endpoint.
@@ -37,7 +37,7 @@ pub struct RouterConfig {
     /// The archive of the cluster, if it keeps one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveSection>,
-    /// Who may use the API.
+    /// API authentication.
     #[serde(default)]
     pub authentication: AuthenticationSection,
     /// Its identity towards the cluster.
@@ -57,19 +57,19 @@ pub struct HttpSection {
     /// Threads.
     #[serde(default = "workers_default")]
     pub workers: usize,
-    /// Most connections of clients that may be open.
+    /// Maximum open client connections.
     #[serde(default = "connections_default")]
     pub connections_max: usize,
-    /// Memory for large answers that clients have not read yet.
+    /// Memory for large responses that clients have not read yet.
     #[serde(default = "answers_default", alias = "response_bytes_max")]
     pub answer_bytes_max: usize,
-    /// Whether settings that would protect data are accepted although they have no effect.
+    /// Whether to accept data protection settings that have no effect.
     #[serde(default)]
     pub accept_without_effect: bool,
-    /// Of so many requests one is followed on its way; 0 for none but those that ask for it.
+    /// Trace one in this many requests; 0 traces only on request.
     #[serde(default)]
     pub trace_every: u32,
-    /// What the API proves itself to applications with; without it, it speaks plain HTTP.
+    /// The API's certificate; without one, it serves plain HTTP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<HttpTlsSection>,
 }
@@ -78,13 +78,13 @@ pub struct HttpSection {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpTlsSection {
-    /// The certificate, followed by those that lead to an authority that applications trust.
+    /// The certificate and its chain to a CA that applications trust.
     pub certificate: PathBuf,
     /// Its private key.
     pub key: PathBuf,
 }
 
-/// The throughput of tables that their owners have set.
+/// Enforcement of table throughput limits.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AdmissionSection {
@@ -107,26 +107,26 @@ pub struct ClusterSection {
     pub id: String,
     /// `host:port` of shards of nodes; one that answers is enough.
     pub seeds: Vec<String>,
-    /// The availability zone of the router: reads that need not be current go to replicas there.
+    /// The router's availability zone, whose replicas serve eventually consistent reads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// Most partitions whose places a worker remembers.
+    /// Maximum cached routes per worker.
     #[serde(default = "routes_default")]
     pub cached_routes: usize,
 }
 
-/// Who may use the API.
+/// API authentication.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuthenticationSection {
     /// Whether signatures are verified.
     #[serde(default)]
     pub mode: AuthenticationMode,
-    /// The file with the key that opens the secrets of users; none if the mode is off.
+    /// The key file that decrypts user secrets; none if the mode is off.
     pub key_file: Option<PathBuf>,
 }
 
-/// Whether signatures are verified, and what follows.
+/// Whether signatures are verified and enforced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AuthenticationMode {
@@ -134,7 +134,7 @@ pub enum AuthenticationMode {
     Off,
     /// Signatures are verified and counted, but every request is answered.
     Warn,
-    /// Requests without a valid signature are refused.
+    /// Requests without a valid signature are rejected.
     #[default]
     Enforce,
 }
@@ -175,7 +175,7 @@ pub fn routes_default() -> usize {
     CACHED_ROUTES_DEFAULT
 }
 
-/// One for each processor, up to a limit.
+/// One per CPU, up to a limit.
 pub fn workers_default() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_DEFAULT_MAX)
 }
@@ -189,7 +189,7 @@ impl RouterConfig {
         RouterConfig::load_with(path, &Overrides::default())
     }
 
-    /// Does the same with values that count more than those of the file.
+    /// Loads a file and applies overrides.
     ///
     /// # Errors
     /// See [`ConfigError`].
@@ -234,7 +234,7 @@ impl RouterConfig {
         self.archive.iter().try_for_each(ArchiveSection::check)
     }
 
-    /// Takes those new values that count at once; says what they are, and what needs a restart.
+    /// Applies the reloadable values, and reports what changed and what needs a restart.
     ///
     /// # Errors
     /// A value that cannot be compared, such as a path that is not UTF-8. Then nothing is taken.

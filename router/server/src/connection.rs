@@ -1,8 +1,7 @@
-//! One connection of a client: how long it may keep the router waiting, and how many there may be.
+//! Client connections: timeouts and the connection limit.
 //!
-//! A connection costs memory and a file descriptor, whatever its peer does. So a connection is closed after a while,
-//! and counted, if its peer sends no request or does not read its answers. Beyond a limit new connections are turned
-//! away.
+//! Even an idle connection costs memory and a file descriptor. So it is closed, and counted, if its peer sends no
+//! request or stops reading responses. New connections over the limit are rejected.
 
 use crate::counts::Counts;
 use crate::https::Https;
@@ -29,15 +28,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-/// Room for a request's head; a longer one is refused.
+/// Maximum size of a request head.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// How long a peer may take to send a request's head, the first one included.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a peer may go without reading any of its answer.
+/// How long a peer may go without reading any of its response.
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often an idle HTTP/2 peer is asked whether it is still there.
+/// Ping interval for idle HTTP/2 peers.
 const PING_EVERY: Duration = Duration::from_secs(30);
-/// What a connection beyond the limit is told.
+/// The response to a connection over the limit.
 const TURNED_AWAY: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\nretry-after: 1\r\nconnection: close\r\n\r\n";
 
@@ -48,7 +47,7 @@ pub enum Ended {
     TooMany,
     /// No request came, or not all of its head.
     NoRequest,
-    /// The answer was not read.
+    /// The response was not read.
     Unread,
     /// Its peer spoke no TLS, or did not accept the certificate.
     NoTls,
@@ -69,7 +68,7 @@ impl Ended {
     }
 }
 
-/// The open connections of all workers: how many there may be, and how long each may keep its worker waiting.
+/// The connection limit and timeouts, shared by all workers.
 #[derive(Clone)]
 pub struct Places {
     taken: Arc<AtomicUsize>,
@@ -78,22 +77,22 @@ pub struct Places {
     unread_timeout: Duration,
 }
 
-/// A place among them, until this is dropped.
+/// A connection permit, released on drop.
 pub struct Place(Arc<AtomicUsize>);
 
 impl Places {
-    /// Room for this many connections.
+    /// Creates a limit of `max` connections.
     pub fn new(max: usize) -> Places {
         let max = Arc::new(max.into());
         Places { taken: Arc::default(), max, head_timeout: HEAD_TIMEOUT, unread_timeout: UNREAD_TIMEOUT }
     }
 
-    /// From now on there is room for this many. Connections beyond it stay until they end.
+    /// Changes the limit. Existing connections stay open.
     pub fn set_max(&self, max: usize) {
         self.max.store(max, Ordering::Relaxed);
     }
 
-    /// A place, if there is one.
+    /// Acquires a permit, if available.
     fn take(&self) -> Option<Place> {
         let place = Place(self.taken.clone());
         (self.taken.fetch_add(1, Ordering::Relaxed) < self.max.load(Ordering::Relaxed)).then_some(place)
@@ -108,13 +107,13 @@ impl Drop for Place {
 
 /// The body of a request.
 pub enum Content {
-    /// All of it is there.
+    /// Fully received.
     Whole(Bytes),
-    /// It may still have to come.
+    /// Possibly still arriving.
     Coming(Incoming),
 }
 
-/// What answers the requests of a connection.
+/// A request handler.
 pub trait Answerer: 'static {
     /// Answers one request.
     fn answer(
@@ -136,8 +135,8 @@ impl<F: Future + 'static> Executor<F> for Local {
     }
 }
 
-/// Serves one connection, over TLS if there is a certificate for it; on stop it finishes the request under way.
-/// `_drained` is dropped at its end.
+/// Serves one connection, over TLS if configured. On shutdown it finishes the in-flight request. `_drained` is dropped
+/// when it ends.
 pub async fn serve<A: Answerer>(
     stream: TcpStream,
     https: Option<Https>,
@@ -155,7 +154,7 @@ pub async fn serve<A: Answerer>(
         return;
     };
     let _open = answerer.counts().opened();
-    // Without it, small answers wait for the peer's delayed acknowledgement.
+    // Without it, small responses wait for the peer's delayed acknowledgement.
     if stream.set_nodelay(true).is_err() {
         return;
     }
@@ -175,7 +174,7 @@ pub async fn serve<A: Answerer>(
     };
     match greeted {
         Ok(Ok(stream)) => converse(stream, &answerer, &places, stop).await,
-        // Load balancers try whether the port is open, and say nothing.
+        // Load balancer health checks connect and send nothing.
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
         Ok(Err(error)) => {
             tracing::debug!(%error, "TLS handshake with a client failed");
@@ -185,7 +184,7 @@ pub async fn serve<A: Answerer>(
     }
 }
 
-/// Answers the requests on a stream, whatever they are, until either side ends it.
+/// Serves any HTTP requests on a stream until either side closes it.
 async fn converse<A: Answerer>(
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     answerer: &Rc<A>,
@@ -193,8 +192,8 @@ async fn converse<A: Answerer>(
     mut stop: watch::Receiver<bool>,
 ) {
     let mut builder = auto::Builder::new(Local);
-    // Answers do not wait for further requests that have arrived (`pipeline_flush`). Otherwise bytes that are not a
-    // request would hold back for ever the answer that says so.
+    // Do not delay responses for pipelined requests (`pipeline_flush`), or malformed input would hold back its error
+    // response forever.
     builder
         .http1()
         .timer(TokioTimer::new())
@@ -212,7 +211,7 @@ async fn converse<A: Answerer>(
         async move { answerer.answer(request.map(Content::Coming)).await }
     });
     let mut serving = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
-    // Until the first bytes show which version of HTTP it is, only this watches the time.
+    // This is the only timeout until the first bytes reveal the HTTP version.
     let silent = async {
         tokio::time::sleep(places.head_timeout).await;
         if asked.get() {
@@ -281,7 +280,7 @@ mod tests {
     /// Longer than any step of a test takes.
     const SHORT: Duration = Duration::from_millis(150);
 
-    /// Runs `peer` beside a server of little patience; yields how connections were ended.
+    /// Runs `peer` against a server with short timeouts, and returns the close reasons.
     fn counted<Run: Future<Output = ()>>(
         places: usize,
         answer_bytes: usize,

@@ -1,6 +1,5 @@
-//! What requests for items have used of the throughput of their tables, what was refused, and what became of them. One
-//! worker counts it in plain cells, and adds it once a second to metrics that are named as in CloudWatch. All workers add to
-//! the same ones: a router may have many tables and many workers.
+//! Per-table consumed capacity, throttles and request outcomes. Each worker counts in plain cells, and adds to
+//! CloudWatch-style metrics once per second. Workers share the same series, since there may be many tables and workers.
 
 use crate::felt::{Felt, TableFelt};
 use crate::metric_table as metric;
@@ -14,42 +13,42 @@ use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Tables that are shown by name.
+/// Maximum tables with their own metric labels.
 const TABLES_MAX: usize = 1000;
-/// The name under which all others are shown. No table can have it.
+/// The label for all other tables; not a valid table name.
 const OTHERS: &str = "(others)";
 
-/// The names of the tables that are shown by name. All workers show the same ones, so that their sums are right.
+/// The tables with their own labels. All workers share the set, so that their sums are correct.
 #[derive(Clone, Default)]
 pub struct ShownTables(Arc<Mutex<HashSet<String>>>);
 
 impl ShownTables {
-    /// Whether this table is one of them, or is from now on.
+    /// Whether this table has its own label, adding it if possible.
     fn take(&self, table: &str) -> bool {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         names.contains(table) || names.len() < TABLES_MAX && names.insert(table.to_owned())
     }
 }
 
-/// The numbers of all tables.
+/// The counters of all tables.
 pub struct Consumption {
     shown: ShownTables,
     tables: RefCell<HashMap<TableId, Rc<TableCounts>>>,
     /// The last table of each name.
     ids: RefCell<HashMap<String, TableId>>,
     others: Rc<TableCounts>,
-    /// What became of requests, as far as it is not counted by table.
+    /// Request outcomes not counted by table.
     pub felt: Felt,
 }
 
-/// The numbers of a table: those of reads, then those of writes. They are what metrics do not have yet.
+/// A table's unreported counters: reads, then writes.
 #[derive(Default)]
 pub struct TableCounts {
-    /// What the table is called.
+    /// The table name.
     pub name: String,
-    /// Whether it is one of Evenkeel's own, of which applications feel nothing.
+    /// Whether it is an internal table, invisible to applications.
     pub is_own: bool,
-    /// What became of the requests for it.
+    /// Its request outcomes.
     pub felt: TableFelt,
     consumed: [Cell<Units>; 2],
     throttled: [Cell<u64>; 2],
@@ -62,21 +61,21 @@ pub struct TableCounts {
 struct Handles {
     consumed: [Counter; 2],
     provisioned: Option<[Gauge; 2]>,
-    /// What this worker has put there last.
+    /// The value that this worker last published.
     last: Cell<Option<Option<Throughput>>>,
     throttled: [Counter; 2],
     throttled_requests: Counter,
 }
 
 impl Consumption {
-    /// That of a worker before its first request. `shown` is the same for all workers.
+    /// Creates a worker's counters. `shown` is shared by all workers.
     pub fn new(shown: ShownTables) -> Consumption {
         let others = Rc::new(TableCounts::of(OTHERS));
         let (tables, ids) = (RefCell::default(), RefCell::default());
         Consumption { shown, tables, ids, others, felt: Felt::new() }
     }
 
-    /// The numbers of a table.
+    /// A table's counters.
     pub fn of(&self, table: &TableRow) -> Rc<TableCounts> {
         let known = self.tables.borrow().get(&table.id).cloned();
         let counts = known.unwrap_or_else(|| self.begin(table));
@@ -84,7 +83,7 @@ impl Consumption {
         counts
     }
 
-    /// The numbers of the table of this name, if requests have come as far as opening it.
+    /// The counters of the named table, if a request has opened it.
     pub fn named(&self, table: &str) -> Option<Rc<TableCounts>> {
         let id = *self.ids.borrow().get(table)?;
         self.tables.borrow().get(&id).cloned()
@@ -92,7 +91,7 @@ impl Consumption {
 
     fn begin(&self, table: &TableRow) -> Rc<TableCounts> {
         let mut tables = self.tables.borrow_mut();
-        // A table that was made again under its name goes on with the numbers of the former one.
+        // A recreated table continues its predecessor's counters.
         let former = self.ids.borrow_mut().insert(table.name.clone(), table.id);
         let counts = match former.and_then(|id| tables.remove(&id)) {
             Some(counts) => counts,
@@ -105,12 +104,12 @@ impl Consumption {
         counts
     }
 
-    /// Adds everything to the metrics, except what became of requests.
+    /// Publishes everything except request outcomes.
     pub fn report(&self) {
         self.tables.borrow().values().for_each(|counts| counts.report());
     }
 
-    /// Takes what became of the requests for tables.
+    /// Takes the per-table request outcomes.
     pub fn take_felt(&self) -> Vec<(Rc<TableCounts>, [Tally; 2])> {
         let tables = self.tables.borrow();
         tables.values().filter_map(|counts| Some((counts.clone(), counts.felt.take()?))).collect()
@@ -122,24 +121,24 @@ impl TableCounts {
         TableCounts { name: name.to_owned(), is_own: is_own(name), ..TableCounts::default() }
     }
 
-    /// Counts what a request has used; a negative amount was not used after all.
+    /// Counts consumed units; a negative amount is a refund.
     pub fn consume(&self, way: Way, units: Units) {
         let consumed = &self.consumed[way as usize];
         consumed.set(consumed.get() + units);
     }
 
-    /// Counts that an item was not read or written because nothing was left.
+    /// Counts a throttled item.
     pub fn throttle(&self, way: Way) {
         let throttled = &self.throttled[way as usize];
         throttled.set(throttled.get() + 1);
     }
 
-    /// Counts a request that was refused for this.
+    /// Counts a throttled request.
     pub fn throttle_request(&self) {
         self.throttled_requests.set(self.throttled_requests.get() + 1);
     }
 
-    /// What was used and is not in the metrics yet.
+    /// Consumed units not yet published.
     #[cfg(test)]
     pub fn consumed(&self, way: Way) -> Units {
         self.consumed[way as usize].get()
@@ -156,7 +155,7 @@ impl TableCounts {
         handles.throttled_requests.increment(self.throttled_requests.take());
         if let Some([reads, writes]) = &handles.provisioned {
             let units = self.provisioned.get();
-            // Another worker may have heard of a later change.
+            // Another worker may have seen a newer value.
             if handles.last.replace(Some(units)) != Some(units) {
                 reads.set(units.map_or(0.0, |units| units.read_units as f64));
                 writes.set(units.map_or(0.0, |units| units.write_units as f64));
@@ -178,7 +177,7 @@ fn named(table: &str) -> [&str; 2] {
 }
 
 impl Handles {
-    /// Those that all workers share.
+    /// The handles of the series shared by all workers.
     fn new(table: &str) -> Handles {
         let [of, index] = named(table);
         let labels = || vec![Label::new("table", of.to_owned()), Label::new("index", index.to_owned())];

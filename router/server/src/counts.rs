@@ -1,4 +1,4 @@
-//! Counters of one worker: plain cells on the request path, copied once a second to metrics handles.
+//! One worker's counters: plain cells on the request path, copied to metrics once per second.
 
 use crate::access::{Access, Verdict};
 use crate::connection::Ended;
@@ -13,7 +13,7 @@ use std::time::Duration;
 const CLASSES: [&str; 3] = ["2xx", "4xx", "5xx"];
 const OPERATIONS: usize = Operation::ALL.len();
 
-/// Answers by operation and class.
+/// Responses by operation and class.
 struct Answered([[Cell<u64>; CLASSES.len()]; OPERATIONS]);
 
 impl Default for Answered {

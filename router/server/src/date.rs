@@ -1,13 +1,13 @@
-//! The `Date` of answers.
+//! The `Date` response header.
 //!
-//! The HTTP library keeps the latest date that it has written and never goes back. Once the clock has been set
-//! back, clients that adopt the date of answers would then sign with a time that is refused.
+//! The HTTP library's cached date never moves backwards. After the clock is set back, clients that correct their skew
+//! from this header would sign with a time that is rejected.
 
 use hyper::header::HeaderValue;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// One worker's date, written anew when the clock's second changes, in whichever direction.
+/// One worker's cached date, reformatted whenever the second changes in either direction.
 pub struct Date {
     second: Cell<u64>,
     value: RefCell<HeaderValue>,
@@ -19,7 +19,7 @@ impl Date {
         Date { second: Cell::new(u64::MAX), value: RefCell::new(HeaderValue::from_static("")) }
     }
 
-    /// The header of an answer given at this moment.
+    /// The header value for this time.
     pub fn at(&self, now: SystemTime) -> HeaderValue {
         let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         if self.second.replace(second) != second {

@@ -8,7 +8,7 @@ use flate2::read::MultiGzDecoder;
 use hyper::header::{CONTENT_ENCODING, HeaderMap};
 use std::io::Read;
 
-/// What clients put there for a body that is not encoded.
+/// Values that clients send for an unencoded body.
 const PLAIN: [&str; 4] = ["", "identity", "utf-8", "amz-1.0"];
 /// Two names of one encoding (RFC 9110, section 8.4.1.3).
 const GZIP: [&str; 2] = ["gzip", "x-gzip"];

@@ -1,7 +1,7 @@
-//! What became of the requests for items: how available the cluster was to applications.
+//! Item request outcomes, which measure client-observed availability.
 //!
-//! A worker counts in plain cells. Once a second it adds that to metrics, and to the windows of which the cluster is
-//! told.
+//! Each worker counts in plain cells. Once per second it adds them to the metrics, and to the windows reported to the
+//! cluster.
 
 use crate::consumption::{Consumption, TableCounts};
 use crate::invocation::Attempts;
@@ -16,42 +16,42 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A sender who goes away sooner has changed its mind; after this time it has given up.
+/// A disconnect before this counts as a cancellation, and a later one as a timeout.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(1);
-/// The name under which metrics show requests whose table was not found out. No table can have it.
+/// The label for requests whose table is unknown; not a valid table name.
 const UNKNOWN: &str = "(unknown)";
 
-/// What a request for items was for, as far as it came.
+/// What an item request has accessed so far.
 #[derive(Default)]
 pub struct Asked {
     /// The tables that were opened.
     pub tables: RefCell<Vec<Arc<TableRow>>>,
-    /// The names of those that could not be, by a fault of the cluster.
+    /// The tables that could not be opened because of a cluster failure.
     pub unopened: RefCell<Vec<String>>,
-    /// Whether it writes, if its statements say that and not its operation.
+    /// Whether it writes, where its statements determine that.
     pub writes: Cell<bool>,
-    /// Whether the throughput of a table was used up, if its error has another kind.
+    /// Whether it was throttled, where the error kind does not show that.
     pub throttled: Cell<bool>,
 }
 
-/// What became of a request.
+/// A request's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Became {
-    /// It was answered; that a condition does not hold, or an item is there, is an answer.
+    /// Served, including failed conditions and duplicate items.
     Done,
     /// The service failed.
     Failed,
     /// The throughput of the table was used up.
     Throttled,
-    /// The sender had no right to it, or asked for what cannot be.
+    /// The request was unauthorized or invalid.
     Refused,
 }
 
 impl Became {
-    /// What the status of an answer says, and the kind of its error if there was one.
+    /// Classifies a response by status and error kind.
     pub fn of(status: u16, error: Option<ErrorKind>) -> Became {
         match error {
-            // There may have been no memory for a good answer.
+            // A successful response may have been replaced for lack of memory.
             _ if status >= 500 => Became::Failed,
             None
             | Some(
@@ -62,7 +62,7 @@ impl Became {
         }
     }
 
-    /// What one such request counts.
+    /// The tally of one such request.
     fn tally(self, attempts: Attempts) -> Tally {
         let is_failed = self == Became::Failed;
         Tally {
@@ -75,7 +75,7 @@ impl Became {
     }
 }
 
-/// What became of the requests for one table, as far as nobody was told: reads, then writes.
+/// One table's unreported outcomes: reads, then writes.
 #[derive(Default)]
 pub struct TableFelt {
     tallies: [Cell<Tally>; 2],
@@ -103,7 +103,7 @@ impl TableFelt {
             if tally.done + tally.failed == 0 {
                 continue;
             }
-            // Both at once, so that the first failure is a rise and not a new series.
+            // Register both, so that the first failure is an increase and not a new series.
             let [done, failed] = handles.get_or_init(|| {
                 ["done", "failed"].map(|outcome| {
                     metric::TABLE_REQUESTS.rising(vec![
@@ -119,17 +119,17 @@ impl TableFelt {
     }
 }
 
-/// What became of the requests of one worker that is not counted by table.
+/// One worker's outcomes that are not counted by table.
 pub struct Felt {
     unknown: TableFelt,
-    /// Answers to applications by the time that they took: reads, then writes.
+    /// Latency histograms of application requests: reads, then writes.
     latency: [[Cell<u64>; BUCKETS]; 2],
     repeated: Counter,
     lost: Counter,
 }
 
 impl Felt {
-    /// That of a worker before its first request.
+    /// Creates empty counters.
     pub fn new() -> Felt {
         Felt {
             unknown: TableFelt::default(),
@@ -139,7 +139,7 @@ impl Felt {
         }
     }
 
-    /// Adds what was counted to the metrics and to the window of this moment, in seconds since 1970.
+    /// Adds the counts to the metrics and to the window containing this Unix time.
     pub fn report(&self, now_s: u64, consumption: &Consumption, windows: &Mutex<Windows>) {
         let (unknown, tables) = (self.unknown.take(), consumption.take_felt());
         if unknown.is_none() && tables.is_empty() {
@@ -173,7 +173,7 @@ impl Felt {
     }
 }
 
-/// A request for items that is under way. If it is dropped without an answer, its sender has gone away.
+/// An in-flight item request. Being dropped without a response means that the client disconnected.
 pub struct UnderWay<'a> {
     consumption: &'a Consumption,
     asked: &'a Asked,
@@ -184,7 +184,7 @@ pub struct UnderWay<'a> {
 }
 
 impl<'a> UnderWay<'a> {
-    /// A request that has come at this moment; nothing if it is not for items.
+    /// Starts tracking a request; `None` if it is not an item request.
     pub fn begin(
         consumption: &'a Consumption,
         asked: &'a Asked,
@@ -196,7 +196,7 @@ impl<'a> UnderWay<'a> {
         Some(UnderWay { consumption, asked, way, attempts, since, is_over: false })
     }
 
-    /// It is answered at this moment.
+    /// Records the response.
     pub fn end(mut self, became: Became, now: Instant) {
         self.is_over = true;
         let became = if self.asked.throttled.get() { Became::Throttled } else { became };
@@ -223,7 +223,7 @@ impl<'a> UnderWay<'a> {
         };
         let (tables, unopened) = (self.asked.tables.borrow(), self.asked.unopened.borrow());
         for (place, table) in tables.iter().enumerate() {
-            // A batch may name one table by its name and by its ARN. Whoever reads an index has opened its table, too.
+            // A batch may name a table by both name and ARN. An index read also opens the base table.
             if !is_hidden(&table.name) && tables[..place].iter().all(|earlier| earlier.id != table.id) {
                 count(Some(self.consumption.of(table)));
             }
@@ -251,8 +251,7 @@ impl Drop for UnderWay<'_> {
     }
 }
 
-/// Whether an operation on items reads or writes them; nothing for those on tables. Statements read, unless they say
-/// something else.
+/// Whether an item operation reads or writes; `None` for table operations. Statements default to reads.
 fn way(operation: Operation) -> Option<Way> {
     match operation {
         Operation::PutItem

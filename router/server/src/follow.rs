@@ -1,4 +1,4 @@
-//! Which requests are followed on their way, for `evenkeel trace`: those that ask for it, and one of so many.
+//! Trace sampling for `evenkeel trace`: requests that opt in, and one in N others.
 
 use crate::identity;
 use evenkeel_client::{Client, Trace};
@@ -8,48 +8,49 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A request with this header is followed, whatever its value.
+/// A request with this header is traced, whatever its value.
 const WANTED: HeaderName = HeaderName::from_static("x-evenkeel-trace");
-/// Most requests that a worker follows within a second. Each costs the cluster a few more messages.
+/// Maximum traced requests per worker per second. Each costs the cluster a few extra messages.
 const PER_SECOND_MAX: u32 = 100;
 
-/// A request that is followed.
+/// A traced request.
 pub struct FollowedRequest {
-    /// What is noted of it.
+    /// Its trace.
     pub trace: Arc<Trace>,
     may_pass: Cell<bool>,
 }
 
 impl FollowedRequest {
-    /// Its sender may use the API. What is noted of other requests is not kept: their senders could push out the rest.
+    /// Marks the request authenticated. Other traces are discarded, so that unauthenticated callers cannot evict real
+    /// ones.
     pub fn pass(&self) {
         self.trace.note("authenticated");
         self.may_pass.set(true);
     }
 
-    /// What is kept of it.
+    /// The trace to store, if any.
     fn kept(self) -> Option<Arc<Trace>> {
         self.may_pass.get().then_some(self.trace)
     }
 }
 
-/// Chooses the requests of one worker that are followed.
+/// One worker's trace sampler.
 pub struct Follower {
-    /// What this router is called.
+    /// This router's name.
     name: Arc<str>,
-    /// Of so many requests one is followed; 0 for none but those that ask for it.
+    /// Trace one in this many requests; 0 traces only on request.
     every: u32,
     passed: Cell<u32>,
     second: Cell<(Instant, u32)>,
 }
 
 impl Follower {
-    /// Follows one of `every` requests, or, if that is 0, only those that ask for it.
+    /// Traces one in `every` requests; 0 traces only on request.
     pub fn new(name: Arc<str>, every: u32) -> Follower {
         Follower { name, every, passed: Cell::new(0), second: Cell::new((Instant::now(), 0)) }
     }
 
-    /// Begins to follow a request, or not.
+    /// Starts a trace, if the request is selected.
     pub fn begin(
         &self,
         headers: &HeaderMap,
@@ -64,7 +65,7 @@ impl Follower {
         Some(FollowedRequest { trace, may_pass: Cell::new(false) })
     }
 
-    /// Whether this request is the one of so many.
+    /// Whether this request is sampled.
     fn has_its_turn(&self) -> bool {
         if self.every == 0 {
             return false;
@@ -83,7 +84,7 @@ impl Follower {
         count < PER_SECOND_MAX
     }
 
-    /// Lets the cluster keep what was noted here.
+    /// Stores the router's part of the trace in the cluster.
     pub fn keep(&self, client: &Client, followed: FollowedRequest) {
         let Some(trace) = followed.kept() else { return };
         let (client, name) = (client.clone(), self.name.clone());

@@ -1,4 +1,4 @@
-//! One HTTP request: which operation it is for, its body within limits, its answer with headers.
+//! HTTP request handling: operation dispatch, body limits and response headers.
 
 use crate::access::Access;
 use crate::admission::Admission;
@@ -39,37 +39,37 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// How long a body may take to arrive, in addition to the time for its bytes.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// A body that arrives more slowly than this is given up.
+/// A body that arrives more slowly than this times out.
 const BODY_BYTES_PER_SECOND_MIN: u64 = 16 * 1024;
 
 /// What all requests of a worker share.
 pub struct Front {
-    /// The worker's way to the cluster.
+    /// The worker's native client.
     pub client: Client,
     /// Region in ARNs, where a request names none.
     pub region: String,
     /// Settings that may change while the router runs.
     pub live: Arc<Live>,
-    /// Who may use the API.
+    /// Authentication.
     pub access: Access,
-    /// How much is taken on at once.
+    /// Overload protection.
     pub admission: Admission,
-    /// What is used of the throughput of tables.
+    /// Table throughput accounting.
     pub throughput: Throughput,
     /// The worker's counters.
     pub counts: Counts,
     /// Request ids.
     pub ids: RefCell<RequestIds>,
-    /// Which requests are followed.
+    /// The trace sampler.
     pub follower: Follower,
-    /// The date of answers.
+    /// The cached `Date` header.
     pub date: Date,
-    /// The worker's way to the archive, if there is one.
+    /// The worker's archive handle, if configured.
     pub archive: Option<Archive>,
 }
 
 impl Answerer for Front {
-    /// Faults are answers too, so this never fails.
+    /// Errors become responses, so this never fails.
     async fn answer(&self, request: Request<Content>) -> Result<Response<Full<Bytes>>, Infallible> {
         let began = Instant::now();
         let id = self.ids.borrow_mut().next();
@@ -189,7 +189,7 @@ impl Front {
         operations::run(&call).await
     }
 
-    /// The answer to a request whose method or type of body does not belong to the API.
+    /// The response to an unsupported method or content type.
     fn not_of_the_api(&self, began: Instant, id: &[u8]) -> Response<Full<Bytes>> {
         const BODY: &[u8] = b"<UnknownOperationException/>\n";
         let status = StatusCode::NOT_FOUND;
@@ -198,7 +198,7 @@ impl Front {
     }
 }
 
-/// The type of a body that can be read, as answers will name it.
+/// The response's content type, if the request's is supported.
 fn content_type(headers: &HeaderMap) -> Option<HeaderValue> {
     let named = headers.get(CONTENT_TYPE)?.to_str().ok()?;
     let media_type = named.split(';').next().unwrap_or_default().trim();
@@ -253,7 +253,7 @@ fn health(headers: &HeaderMap, id: &[u8]) -> Response<Full<Bytes>> {
     response
 }
 
-/// Browsers ask for permission before they send a request. They get it, for two days.
+/// Grants a CORS preflight, cacheable for two days.
 fn preflight(asked: &HeaderMap) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::new()));
     let headers = response.headers_mut();
@@ -269,7 +269,7 @@ fn preflight(asked: &HeaderMap) -> Response<Full<Bytes>> {
     response
 }
 
-/// Lets scripts of any page read the answer; what protects tables is the signature, not the origin.
+/// Allows any origin to read the response. Signatures protect tables, not origins.
 fn allow_pages(headers: &mut HeaderMap) {
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
     let exposed = "x-amzn-RequestId,x-amzn-ErrorType,x-amzn-ErrorMessage,x-amz-crc32,Date";

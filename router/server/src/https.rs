@@ -1,7 +1,7 @@
-//! HTTPS: the certificate that applications see, and the handshake before their first request.
+//! HTTPS: the API's certificate and TLS handshake.
 //!
-//! All workers share one configuration, so a session that began at one of them can be resumed at another. A renewed
-//! certificate counts from the next connection on; open ones keep theirs.
+//! Workers share one configuration, so a session can resume on any of them. A renewed certificate applies to new
+//! connections only.
 
 use crate::config::HttpTlsSection;
 use crate::stream::Patient;
@@ -25,7 +25,7 @@ use tokio_rustls::server::TlsStream;
 const HANDSHAKE: u8 = 0x16;
 /// The versions of HTTP that a client may choose from.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
-/// What a client is told that begins with a request instead of a handshake.
+/// The response to plain HTTP on the TLS port.
 const SPEAKS_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: 46\r\n\
     connection: close\r\n\r\nthis port speaks TLS: use https:// in the URL\n";
 
@@ -39,7 +39,7 @@ pub enum HttpsError {
         key: &'static str,
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// A file does not hold what it should.
@@ -62,10 +62,10 @@ pub enum HttpsError {
 #[derive(Clone)]
 pub struct Https(Arc<ArcSwap<Shown>>);
 
-/// What applications are shown.
+/// The current TLS identity.
 struct Shown {
     config: Arc<ServerConfig>,
-    /// The certificate; nothing if only applications understand it.
+    /// The parsed certificate; `None` if the router cannot parse it.
     certificate: Option<Certificate>,
 }
 
@@ -89,10 +89,10 @@ impl Https {
         Ok(Https(Arc::new(ArcSwap::from_pointee(Shown::new(pem)?))))
     }
 
-    /// Shows another certificate from now on.
+    /// Replaces the certificate.
     ///
     /// # Errors
-    /// It cannot be used, or is not good now, so the former one stays. At the start there is nothing better.
+    /// If it is unusable or not currently valid; the old one then stays. At startup there is no such fallback.
     pub fn renew(&self, pem: &Pem) -> Result<(), HttpsError> {
         let shown = Shown::new(pem)?;
         shown.check_time(now_s())?;
@@ -100,18 +100,18 @@ impl Https {
         Ok(())
     }
 
-    /// Checks that the certificate is good at this time, in seconds since 1970.
+    /// Checks that the certificate is valid at this Unix time.
     ///
     /// # Errors
-    /// It is not. The error says when it is.
+    /// If it is not; the error gives its validity period.
     pub fn check_time(&self, now_s: i64) -> Result<(), UnusableCertificate> {
         self.0.load().check_time(now_s)
     }
 
-    /// Shakes hands with a client that has just connected.
+    /// Performs the TLS handshake with a new client.
     ///
     /// # Errors
-    /// The client speaks no TLS, or does not like the certificate; `UnexpectedEof` if it has gone away.
+    /// If the client does not use TLS or rejects the certificate; `UnexpectedEof` if it disconnected.
     pub async fn greet(&self, stream: TcpStream, unread_timeout: Duration) -> io::Result<TlsStream<Patient>> {
         let mut first = [0];
         if stream.peek(&mut first).await? == 0 {
@@ -128,7 +128,7 @@ impl Https {
     }
 }
 
-/// The files that a configuration names. There is no authority among them: applications show no certificates.
+/// Reads the configured files. There is no CA, since applications present no certificates.
 ///
 /// # Errors
 /// The first one that cannot be read.
@@ -140,7 +140,7 @@ pub fn read(section: &HttpTlsSection) -> Result<Pem, HttpsError> {
     Ok(Pem { ca: Vec::new(), certificate, key })
 }
 
-/// Checks that a certificate and its key can be used, and that the certificate is good now.
+/// Checks that a certificate and key are usable and currently valid.
 ///
 /// # Errors
 /// Why not.
@@ -182,7 +182,7 @@ pub(crate) mod tests {
         Pem { ca: Vec::new(), certificate, key }
     }
 
-    /// The same, but it is good no more.
+    /// An expired certificate and its key.
     fn expired() -> Pem {
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         params.not_after = date_time_ymd(2020, 1, 1);
@@ -200,7 +200,7 @@ pub(crate) mod tests {
         TlsConnector::from(Arc::new(config.with_no_client_auth()))
     }
 
-    /// Whether a client comes to terms with the server.
+    /// Whether the handshake succeeds.
     async fn greets(https: &Https, connector: &TlsConnector) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

@@ -1,6 +1,6 @@
 //! Request ids: 52 letters and digits that no other request has.
 
-/// Yields request ids from a seed that the kernel drew. Not secret; only unlikely to repeat.
+/// Generates request IDs from a random seed. They are unlikely to repeat, but not secret.
 pub struct RequestIds {
     state: u64,
 }
@@ -10,7 +10,7 @@ const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ012345";
 pub const LENGTH: usize = 52;
 
 impl RequestIds {
-    /// Ids that begin at a random place.
+    /// Creates a randomly seeded generator.
     pub fn new() -> RequestIds {
         RequestIds {
             state: getrandom::u64().expect("the kernel's random source works on every supported kernel"),

@@ -1,8 +1,8 @@
-//! Names for the writes of a request that an SDK may send again, through any router.
+//! Idempotency tokens for writes that an SDK may retry, through any router.
 //!
-//! SDKs number the attempts of a request and give all of them one id (`amz-sdk-invocation-id`, `amz-sdk-request`). This
-//! id and the content of the request make a token, so each of its writes is applied once, however often it arrives. The
-//! same id with another request names other writes.
+//! SDKs number a request's attempts and give them one ID (`amz-sdk-invocation-id`, `amz-sdk-request`). The token
+//! derives from that ID and the request's content, so each write is applied once. A different request with the same ID
+//! gets different tokens.
 
 use evenkeel_client::{Attempt, WriteToken};
 use evenkeel_dynamodb::Operation;
@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::Xxh3;
 const ID: &str = "amz-sdk-invocation-id";
 const REQUEST: &str = "amz-sdk-request";
 
-/// Attempts that SDKs make if they do not say how many: those of their standard mode.
+/// The default attempt limit, as in the SDKs' standard retry mode.
 const ATTEMPTS_USUAL: u32 = 3;
 
 /// Which attempt of a request this is.
@@ -23,7 +23,7 @@ pub struct Attempts {
 }
 
 impl Attempts {
-    /// What the header says. Without it a request is its only attempt.
+    /// Parses the header. Without it, this is the only attempt.
     pub fn of(headers: &HeaderMap) -> Attempts {
         let fields = headers.get(REQUEST).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let field = |name: &str| -> Option<u32> {
@@ -36,7 +36,7 @@ impl Attempts {
         })
     }
 
-    /// Whether there was one before.
+    /// Whether this is a retry.
     pub fn is_repeated(self) -> bool {
         self.number > 1
     }
@@ -47,23 +47,23 @@ impl Attempts {
     }
 }
 
-/// What an SDK says about a request that it may send again.
+/// An SDK's retry metadata for a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Invocation<'a> {
     id: &'a [u8],
     is_repeated: bool,
 }
 
-/// The writes of one request, in their order.
+/// The token source for one request's writes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Writes {
-    /// Nothing if the sender does not say which requests are the same.
+    /// `None` if the client sent no invocation ID.
     session: Option<u128>,
     is_repeated: bool,
 }
 
 impl<'a> Invocation<'a> {
-    /// What the headers say; nothing if they name no invocation.
+    /// Parses the headers; `None` without an invocation ID.
     pub fn of(headers: &'a HeaderMap) -> Option<Invocation<'a>> {
         let id = headers.get(ID)?.as_bytes();
         (!id.is_empty()).then(|| Invocation { id, is_repeated: Attempts::of(headers).is_repeated() })
@@ -83,12 +83,12 @@ impl<'a> Invocation<'a> {
 }
 
 impl Writes {
-    /// Whether they are named.
+    /// Whether the writes have tokens.
     pub fn are_named(&self) -> bool {
         self.session.is_some()
     }
 
-    /// How one of them is named.
+    /// The token of the write with this index.
     pub fn attempt(&self, number: usize) -> Attempt {
         let Some(session) = self.session else { return Attempt::Unnamed };
         let attempt = Attempt::First(WriteToken { session, sequence: number as u64, lowest: 0 });

@@ -166,7 +166,7 @@ mod tests {
     use crate::config::RouterConfig;
     use evenkeel_process::keys::check;
 
-    /// A file with nothing that may be left out, but for the section that has defaults of its own.
+    /// A minimal file, plus the section that has its own defaults.
     const LEAST: &str = r#"
         http = { listen = "127.0.0.1:8000" }
         admin = { listen = "127.0.0.1:8001" }

@@ -1,13 +1,12 @@
-//! The router: a stateless front that speaks DynamoDB's HTTP API and asks the cores that own the data.
+//! The router: a stateless front end that serves DynamoDB's HTTP API and forwards to the shards that own the data.
 //!
-//! Each worker is a thread with a runtime, a listening socket and a native client of its own; workers
-//! share nothing. A request is read once, decoded once, answered with one buffered write, and never
-//! logged. `access` verifies its signature with the access keys of the catalogue, `rights` decides what
-//! its sender may do.
+//! Each worker is a thread with its own runtime, listening socket and native client; workers share nothing. A request
+//! is read once, decoded once, answered with one buffered write, and never logged. `access` verifies its signature
+//! against the catalogue's access keys, and `rights` checks permissions.
 //!
-//! `archive` is the way to where backups are. `transfers` runs exports and imports, each on a thread of its own.
+//! `archive` provides access to backups. `transfers` runs exports and imports, each on its own thread.
 //!
-//! It knows nothing of how items are stored, replicated or ordered.
+//! The router knows nothing of how items are stored, replicated or ordered.
 
 mod access;
 mod admission;

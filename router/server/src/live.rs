@@ -1,4 +1,4 @@
-//! Settings that a running router takes from its configuration again, as its workers read them.
+//! Reloadable settings, as read by workers.
 
 use crate::config::{AuthenticationMode, RouterConfig};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +28,7 @@ impl Live {
         Live { accept_without_effect: off(), throttles: throttles.into(), is_enforced: off() }
     }
 
-    /// Throttles from now on, or no more.
+    /// Enables or disables throttling.
     #[cfg(test)]
     pub fn throttle(&self, throttles: bool) {
         self.throttles.store(throttles, Ordering::Relaxed);
@@ -42,7 +42,7 @@ impl Live {
         self.is_enforced.store(is_enforced, Ordering::Relaxed);
     }
 
-    /// Whether settings that would protect data may pass without an effect.
+    /// Whether to accept data protection settings that have no effect.
     pub fn accepts_without_effect(&self) -> bool {
         self.accept_without_effect.load(Ordering::Relaxed)
     }
@@ -52,7 +52,7 @@ impl Live {
         self.throttles.load(Ordering::Relaxed)
     }
 
-    /// Whether requests without a valid signature are refused.
+    /// Whether requests without a valid signature are rejected.
     pub fn is_enforced(&self) -> bool {
         self.is_enforced.load(Ordering::Relaxed)
     }

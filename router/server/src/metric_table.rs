@@ -1,15 +1,15 @@
-//! Every metric of a router: its name and what it says.
+//! The names and help texts of all router metrics.
 //!
-//! The help texts are those of `docs/metrics.md`; a test compares them.
+//! A test checks the texts against `docs/metrics.md`.
 
 use evenkeel_process::Metric;
 
-/// Answers by operation and class.
+/// Responses by operation and class.
 pub const REQUESTS: Metric = Metric::counter(
     "evenkeel_router_requests_total",
     "Responses, by operation and HTTP status class: 2xx, 4xx or 5xx.",
 );
-/// Answers to requests for no known operation.
+/// Responses to requests for no known operation.
 pub const REQUESTS_UNKNOWN: Metric =
     Metric::counter("evenkeel_router_requests_unknown_total", "Requests for an unknown DynamoDB operation.");
 /// The buckets of latencies.
@@ -26,7 +26,7 @@ pub const LATENCY_COUNT: Metric =
 /// Bytes of requests.
 pub const RECEIVED: Metric =
     Metric::counter("evenkeel_router_received_bytes_total", "Request body bytes received.");
-/// Bytes of answers.
+/// Bytes of responses.
 pub const SENT: Metric = Metric::counter("evenkeel_router_sent_bytes_total", "Response body bytes sent.");
 /// Checked signatures.
 pub const SIGNATURES: Metric = Metric::counter(
@@ -67,7 +67,7 @@ pub const PROVISIONED: [Metric; 2] = [
          CloudWatch.",
     ),
 ];
-/// Items for which nothing was left, of reads and of writes.
+/// Throttled items, for reads and writes.
 pub const THROTTLE_EVENTS: [Metric; 2] = [
     Metric::counter(
         "evenkeel_router_read_throttle_events_total",
@@ -78,12 +78,12 @@ pub const THROTTLE_EVENTS: [Metric; 2] = [
         "Item writes throttled; WriteThrottleEvents in CloudWatch.",
     ),
 ];
-/// Requests that were refused for this.
+/// Throttled requests.
 pub const THROTTLED_REQUESTS: Metric = Metric::counter(
     "evenkeel_router_throttled_requests_total",
     "Requests throttled, counting a batch only if all its items were; ThrottledRequests in CloudWatch.",
 );
-/// What became of the requests for items of a table.
+/// Item request outcomes by table.
 pub const TABLE_REQUESTS: Metric = Metric::counter(
     "evenkeel_router_table_requests_total",
     "Item requests per table, by the labels way (read or write) and outcome (done or failed), excluding \
@@ -94,13 +94,12 @@ pub const REPEATED: Metric = Metric::counter(
     "evenkeel_router_requests_repeated_total",
     "Item requests that were SDK retries, according to amz-sdk-request.",
 );
-/// Failures that no SDK makes good.
+/// Failures that the SDK will not retry.
 pub const LOST: Metric = Metric::counter(
     "evenkeel_router_requests_lost_total",
     "Item requests that failed on the SDK's last attempt: the errors that applications see.",
 );
-/// The counters of the client by which a worker speaks to the cluster, in the order of
-/// `evenkeel_client::ClientStatistics`.
+/// The counters of a worker's native client, in the order of `evenkeel_client::ClientStatistics`.
 pub const CLIENT: [Metric; 17] = [
     Metric::counter("evenkeel_router_client_requests_total", "Requests to nodes, excluding retries."),
     Metric::counter("evenkeel_router_client_retries_total", "Retries of requests to nodes."),

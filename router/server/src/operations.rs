@@ -1,4 +1,4 @@
-//! The operations: a checked request becomes calls of the native client, their results an answer.
+//! Operation handlers, which turn validated requests into native client calls and build the responses.
 
 mod backups;
 mod batch;
@@ -30,7 +30,7 @@ use evenkeel_model::catalogue::{TableRow, TableStatus};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Room for most answers, so that their buffer is made once.
+/// Initial buffer capacity, enough for most responses.
 const ANSWER_BYTES: usize = 2048;
 
 /// Everything that an operation needs.
@@ -39,9 +39,9 @@ pub struct Call<'a> {
     pub operation: Operation,
     /// When the request arrived.
     pub began: Instant,
-    /// The way to the cluster.
+    /// The native client.
     pub client: &'a Client,
-    /// What is used of the throughput of tables.
+    /// Table throughput accounting.
     pub throughput: &'a Throughput,
     /// Who sent the request.
     pub caller: &'a Caller<'a>,
@@ -51,13 +51,13 @@ pub struct Call<'a> {
     pub host: &'a str,
     /// The request's body.
     pub body: &'a Bytes,
-    /// What an SDK says about this attempt.
+    /// The SDK's retry metadata.
     pub invocation: Option<Invocation<'a>>,
-    /// Whether settings that would protect data may pass without an effect.
+    /// Whether to accept data protection settings that have no effect.
     pub accept_without_effect: bool,
     /// The tables whose items the request is for.
     pub asked: &'a Asked,
-    /// The way to the archive, if there is one.
+    /// The archive, if configured.
     pub archive: Option<&'a Archive>,
 }
 
@@ -69,7 +69,7 @@ struct Opened {
 }
 
 impl Call<'_> {
-    /// Reads the request. Nothing is done for a sender who may not do this with the tables that it names.
+    /// Parses the request and checks the caller's permissions on its tables.
     async fn read<T: Named + Send + 'static>(
         &self,
         parse: fn(&[u8]) -> Result<T, ApiError>,
@@ -94,8 +94,8 @@ impl Call<'_> {
         Ok(archive)
     }
 
-    /// Opens a table for a request for items; `hint` tells what is known of the key. What is done with the table has the time
-    /// that this leaves of one operation's.
+    /// Opens a table for an item request, using `hint` for the key. The look-up and later work on the table share one
+    /// operation timeout.
     async fn open(&self, name: &str, hint: impl Fn() -> KeyHint) -> Result<Opened, ApiError> {
         let missed = |error: Error| {
             if error.blame() != Blame::Application {
@@ -106,7 +106,7 @@ impl Call<'_> {
         let own = self.client.for_one_request();
         let (mut client, mut table) = own.open_table(name, &hint).await.map_err(missed)?;
         if table.status != TableStatus::Active {
-            // It may have become so a moment ago.
+            // It may have just become active.
             (client, table) = own.surely().open_table(name, &hint).await.map_err(missed)?;
         }
         match table.status {
@@ -118,7 +118,7 @@ impl Call<'_> {
         }
     }
 
-    /// Whether one of the tables was made anew since this router heard of it. If so, none counts as opened.
+    /// Whether one of the tables was recreated since it was cached. If so, none counts as opened.
     async fn is_outdated(&self) -> bool {
         let tables = self.asked.tables.borrow().clone();
         let is_outdated = !tables.is_empty() && !self.client.are_current(&tables).await;
@@ -128,7 +128,7 @@ impl Call<'_> {
         is_outdated
     }
 
-    /// The API's error for one that the client had with items of this table, with which the request fails.
+    /// Maps a client error on this table's items to the request's API error.
     fn item_error(&self, table: &TableRow, error: Error) -> ApiError {
         let Some(exceeded) = used_up(&error) else { return api_error(error) };
         self.throughput.throttle_request(table);
@@ -136,13 +136,13 @@ impl Call<'_> {
         ApiError::throttled(exceeded, operation, self.region, table).because(error.to_string())
     }
 
-    /// How the writes of the request are named.
+    /// The token source for the request's writes.
     fn writes(&self) -> Writes {
         self.invocation.map(|invocation| invocation.writes(self.operation, self.body)).unwrap_or_default()
     }
 }
 
-/// Carries out an operation.
+/// Executes an operation.
 ///
 /// # Errors
 /// See [`ApiError`].
@@ -156,7 +156,7 @@ pub async fn run(call: &Call<'_>) -> Result<Answer, ApiError> {
     }
 }
 
-/// The error if a table cannot be opened. As for whoever asks for its items, one that is still being made is not there.
+/// The error for a table that cannot be opened. To item requests, a table being created does not exist.
 fn unopened(error: Error) -> ApiError {
     match error {
         Error::TableInUse { .. } => ApiError::table_not_found(),
@@ -164,11 +164,11 @@ fn unopened(error: Error) -> ApiError {
     }
 }
 
-/// Whether a request was refused, or may have been, because of its tables' properties.
+/// Whether the error may be due to stale table definitions.
 fn is_by_tables(error: &ApiError) -> bool {
     match error.kind {
         ErrorKind::Validation | ErrorKind::ResourceNotFound => true,
-        // Maybe an action does not suit its table.
+        // An action may not match its table's schema.
         ErrorKind::TransactionCanceled => {
             error.reasons.as_ref().is_some_and(|reasons| reasons.contains("\"ValidationError\""))
         }
@@ -227,11 +227,11 @@ async fn carry_out(call: &Call<'_>) -> Result<Answer, ApiError> {
     }
 }
 
-/// What is used up, if that is the error.
+/// The exhausted limit, if this is a throttling error.
 fn used_up(error: &Error) -> Option<Exceeded> {
     match error {
         Error::Throttled { quota: Quota::KeyRange, .. } => Some(Exceeded::KeyRange),
-        // Routers give out what tables may use. The cluster says this to them only if an index is behind.
+        // Routers enforce table throughput themselves, so the cluster returns this only for a lagging index.
         Error::Throttled { quota: Quota::Table, message } if message != SHARE_USED => Some(Exceeded::Index),
         Error::Throttled { .. } => Some(Exceeded::Table),
         _ => None,

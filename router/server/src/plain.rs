@@ -1,12 +1,12 @@
-//! Plain requests of HTTP/1.1, read and answered without the HTTP library.
+//! The HTTP/1.1 fast path, which bypasses the HTTP library.
 //!
-//! Nearly all requests are alike: a small POST to `/` with a length, which is there as a whole when the worker looks.
-//! The library is made for all others too, and every request pays for that: its body goes through a channel, for which
-//! the connection's task runs once more, and timers are made that never fire.
+//! Nearly every request is a small POST to `/` with a content length, fully received when the worker reads it. The
+//! general-purpose library adds overhead to each: the body goes through a channel, which costs another task poll, and
+//! it creates timers that never fire.
 //!
-//! So every connection without TLS begins here. The first request that is not plain, and all that follow it, are left
-//! to the library, which gets the bytes as they came. The library's own parser finds out what is plain, and nothing
-//! unusual is. So what a doubtful request means is decided in one place.
+//! So every connection without TLS starts here. The first other request, and all after it, go to the library with their
+//! bytes unchanged. The fast path uses the library's own parser and accepts nothing unusual, so ambiguous requests are
+//! interpreted in one place only.
 
 use crate::connection::{Answerer, Content};
 use crate::stream::Patient;
@@ -25,16 +25,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Room for what is read at once.
+/// Read buffer size.
 const READ_BYTES: usize = 8 * 1024;
-/// How long the rest of a request may take to come before the request is left to the library.
+/// How long to wait for the rest of a request before handing it to the library.
 const REST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Room for the head of an answer.
+/// Buffer size for a response head.
 const HEAD_BYTES: usize = 512;
-/// So much of an answer's body is copied, to leave in one piece with its head.
+/// Up to this much of a response body is copied, to be sent in one write with its head.
 const JOINED_BYTES_MAX: usize = 16 * 1024;
 
-/// Why no more plain requests are answered on a connection.
+/// Why a connection left the fast path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
     /// The connection is over.
@@ -45,11 +45,11 @@ pub enum Left {
     Other,
 }
 
-/// Answers plain requests until something else comes. A peer that sends none for `head_timeout` is cut off. Once `stop`
-/// has changed, the request under way is the last one.
+/// Serves fast-path requests until another kind arrives. Closes the connection after `head_timeout` without a request.
+/// Once `stop` changes, the in-flight request is the last.
 ///
 /// # Errors
-/// The connection broke, or the peer does not read its answers.
+/// The connection broke, or the peer does not read its responses.
 pub async fn serve<A: Answerer>(
     stream: &mut Patient,
     answerer: &A,
@@ -86,7 +86,7 @@ pub async fn serve<A: Answerer>(
                 stream.shutdown().await?;
                 return Ok(Left::Ended);
             }
-            // Its memory serves the next request.
+            // Reuse the allocation for the next request.
             parts.headers.clear();
             headers = parts.headers;
             rest_until = None;
@@ -110,8 +110,7 @@ pub async fn serve<A: Answerer>(
     }
 }
 
-/// Resolves at a time. If the timer is set for an earlier one, it is left alone until it fires: otherwise every request
-/// would set it anew.
+/// Resolves at `time`. A timer set for earlier is left to fire, to avoid resetting it on every request.
 async fn reach(mut timer: Pin<&mut Sleep>, time: Instant) {
     if timer.deadline() > time {
         timer.as_mut().reset(time);
@@ -123,7 +122,7 @@ async fn reach(mut timer: Pin<&mut Sleep>, time: Instant) {
     }
 }
 
-/// Waits for more bytes; yields why if there will be none. Once it is `late`, it waits no longer.
+/// Waits for more bytes, at most until `late`. Returns the reason if none will come.
 async fn read_more(
     stream: &mut Patient,
     buffer: &mut BytesMut,
@@ -140,7 +139,7 @@ async fn read_more(
     }
 }
 
-/// The answer to a request; nothing if the peer has ended the connection, since nobody would read it.
+/// Handles a request; `None` if the peer disconnected first.
 async fn answer<A: Answerer>(
     stream: &Patient,
     answerer: &A,
@@ -155,7 +154,7 @@ async fn answer<A: Answerer>(
     Some(response)
 }
 
-/// Writes an answer.
+/// Writes a response.
 async fn write(stream: &mut Patient, parts: &Parts, body: &Bytes, is_last: bool) -> io::Result<()> {
     let joined = body.len().min(JOINED_BYTES_MAX);
     let mut out: Vec<u8> = Vec::with_capacity(HEAD_BYTES + joined);

@@ -1,4 +1,4 @@
-//! The router's threads: starts workers and the admin endpoint, stops them in order.
+//! Starts the router's workers and admin endpoint, and shuts them down gracefully.
 
 use crate::admission::Admission;
 use crate::archive::Archive;
@@ -44,7 +44,7 @@ pub enum StartError {
     /// Certificate and key of the API cannot be used.
     #[error(transparent)]
     Https(#[from] HttpsError),
-    /// The secrets of users could not be opened.
+    /// The key file for user secrets is unusable.
     #[error("authentication.{0}")]
     KeyFile(#[from] KeyFileError),
     /// The archive cannot be used.
@@ -57,10 +57,10 @@ pub enum StartError {
         key: &'static str,
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A thread could not be made.
+    /// A thread could not be spawned.
     #[error("thread: {0}")]
     Thread(io::Error),
     /// The cluster cannot be reached.
@@ -75,18 +75,18 @@ pub struct RouterHandle {
     /// Where the admin endpoint listens.
     pub admin_address: SocketAddr,
     is_https: bool,
-    /// What is in force.
+    /// The active configuration.
     config: RouterConfig,
     live: Arc<Live>,
     places: Places,
-    /// Those of the workers.
+    /// The workers' clients.
     clients: Vec<Client>,
     readiness: Arc<Readiness>,
     status: Arc<Status>,
     stop: watch::Sender<bool>,
     threads: Vec<JoinHandle<()>>,
     admin: AdminEndpoint,
-    /// Looks after the certificates for as long as the router runs.
+    /// Reloads renewed certificates while the router runs.
     _renewals: Vec<Renewal>,
 }
 
@@ -182,13 +182,13 @@ pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHan
     Ok(handle)
 }
 
-/// The way to the archive, if the configuration names one.
+/// Opens the archive, if configured.
 fn archive(config: &RouterConfig, stop: watch::Receiver<bool>) -> Result<Option<Archive>, StartError> {
     let Some(section) = config.archive.clone() else { return Ok(None) };
     Ok(Some(Archive::open(config.cluster_id()?, section, stop)?))
 }
 
-/// As whom the router tells how available the cluster was.
+/// The router's identity in availability reports.
 fn teller(config: &RouterConfig, http_address: SocketAddr) -> Teller {
     Teller {
         kind: TellerKind::Router,
@@ -198,13 +198,13 @@ fn teller(config: &RouterConfig, http_address: SocketAddr) -> Teller {
     }
 }
 
-/// What the machine is called.
+/// The host name.
 fn host_name() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
     name.map_or_else(|_| "localhost".to_owned(), |name| name.trim().to_owned())
 }
 
-/// What `/status` says of the router.
+/// The router's `/status` content.
 fn status_of(config: &RouterConfig, http_address: SocketAddr) -> Status {
     let status = Status::new("router");
     status.set("cluster", config.cluster.id.as_str());
@@ -247,7 +247,7 @@ impl RouterHandle {
         Ok(())
     }
 
-    /// Whether the router can do its work.
+    /// Checks readiness.
     ///
     /// # Errors
     /// Why it cannot.
@@ -255,16 +255,15 @@ impl RouterHandle {
         self.readiness.get()
     }
 
-    /// Whether all workers move on. If not, only a new start of the process helps.
+    /// Checks that all workers make progress. If not, the process must be restarted.
     ///
     /// # Errors
-    /// Which worker stands still, and for how long.
+    /// Which worker is stalled, and for how long.
     pub fn moves(&self) -> Result<(), String> {
         self.status.moves()
     }
 
-    /// Takes those values of a configuration that can change while the router runs; says which they are, and which
-    /// others need a restart.
+    /// Applies the reloadable values, and reports what changed and what needs a restart.
     ///
     /// # Errors
     /// A value that cannot be compared.
@@ -277,10 +276,10 @@ impl RouterHandle {
         changes
     }
 
-    /// Stops in order: no new connections, requests under way are answered.
+    /// Shuts down gracefully: stops accepting connections and drains in-flight requests.
     pub fn shutdown(self) {
         self.stop.send_replace(true);
-        // Another router may take this one's addresses while requests under way are answered.
+        // Let another router bind these addresses during the drain.
         drop(self.admin);
         // Each worker closes its own.
         drop(self.clients);
@@ -311,7 +310,7 @@ fn unheard(key: &'static str, address: SocketAddr) -> impl FnOnce(io::Error) -> 
     move |source| StartError::Listen { key, address, source }
 }
 
-/// The key that opens the secrets of users, if they are needed.
+/// The key that decrypts user secrets, if needed.
 fn sealing_key(section: &AuthenticationSection) -> Result<Option<Arc<SealingKey>>, StartError> {
     match &section.key_file {
         Some(file) if section.mode != AuthenticationMode::Off => Ok(Some(Arc::new(SealingKey::read(file)?))),
@@ -319,7 +318,7 @@ fn sealing_key(section: &AuthenticationSection) -> Result<Option<Arc<SealingKey>
     }
 }
 
-/// The certificates that the router shows to nodes, and what takes up newer ones.
+/// The router's TLS identity towards nodes, and its reloader.
 fn identity(section: &TlsSection) -> Result<(ClientTls, Renewal), StartError> {
     let configured = |Pem { ca, certificate, key }: &Pem| tls::client_config(ca, certificate, key);
     let pem = section.read()?;
@@ -337,7 +336,7 @@ fn identity(section: &TlsSection) -> Result<(ClientTls, Renewal), StartError> {
     Ok((identity, renewal))
 }
 
-/// The certificate that applications see, and what takes up newer ones.
+/// The API's certificate, and its reloader.
 fn front(section: &HttpTlsSection) -> Result<(Https, Renewal), StartError> {
     let pem = https::read(section)?;
     let https = Https::new(&pem)?;

@@ -1,5 +1,4 @@
-//! Whether a router can do its work. It finds out as its clients would, by asking the cluster, and by looking at the
-//! certificate that they are shown.
+//! Readiness probes. They check what clients depend on: that the cluster responds and the API's certificate is valid.
 
 use crate::access::Access;
 use crate::https::Https;
@@ -14,7 +13,7 @@ const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// new leader.
 const PROBE_PATIENCE: Duration = Duration::from_secs(3);
 
-/// Asks the cluster again and again, as long as it is polled.
+/// Probes periodically, for as long as it is polled.
 pub async fn probe(readiness: &Readiness, client: &Client, access: &Access, https: Option<&Https>) {
     loop {
         tokio::time::sleep(PROBE_EVERY).await;
@@ -22,7 +21,7 @@ pub async fn probe(readiness: &Readiness, client: &Client, access: &Access, http
     }
 }
 
-/// Asks the cluster once, and looks at the certificate of the API, if it has one.
+/// Probes the cluster and the API's certificate once.
 pub async fn look(readiness: &Readiness, client: &Client, access: &Access, https: Option<&Https>) {
     let (before, state) = (readiness.get(), ask(client, access).await.and_then(|()| check(https)));
     if let Err(reason) = &state

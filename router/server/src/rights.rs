@@ -1,4 +1,4 @@
-//! What the sender of a request may do with the tables that it names.
+//! Authorization: checks the caller's permissions on a request's tables.
 
 use evenkeel_dynamodb::request::Named;
 use evenkeel_dynamodb::{ApiError, Operation};
@@ -6,25 +6,25 @@ use evenkeel_model::catalogue::{Right, Rights};
 use std::cell::Cell;
 use std::sync::Arc;
 
-/// A user whose signature a request has.
+/// The user who signed a request.
 pub struct Signer {
     /// The user's name.
     pub user: Arc<str>,
-    /// What the user may do.
+    /// The user's permissions.
     pub rights: Arc<Rights>,
 }
 
 /// The sender of a request.
 pub struct Caller<'a> {
-    /// Who signed the request; nothing where signatures do not count, and everybody may do everything.
+    /// The signer; `None` if signatures are not enforced and everything is allowed.
     pub signer: Option<Signer>,
-    /// Whether the signer is held to its rights, or what they do not allow is only counted.
+    /// Whether permissions are enforced, or violations only counted.
     pub is_held: bool,
-    /// Counts requests that rights do not allow.
+    /// Counts permission violations.
     pub forbidden: &'a Cell<u64>,
 }
 
-/// The right that an operation takes. For some, any right to the table will do.
+/// The permission that an operation requires. For some, any permission on the table suffices.
 fn needed(operation: Operation) -> Option<Right> {
     match operation {
         Operation::GetItem
@@ -54,7 +54,7 @@ fn needed(operation: Operation) -> Option<Right> {
         | Operation::ImportTable
         | Operation::RestoreTableFromBackup
         | Operation::RestoreTableToPointInTime => Some(Right::Manage),
-        // Rights are checked by the requests that statements become.
+        // Statements are authorized as the requests they compile to.
         Operation::ExecuteStatement | Operation::BatchExecuteStatement | Operation::ExecuteTransaction => {
             None
         }
@@ -77,7 +77,7 @@ fn needed(operation: Operation) -> Option<Right> {
     }
 }
 
-/// What the rights lack for a request that needs this right to a table.
+/// The missing permission, if any, for a request that needs this one on a table.
 fn lacking(
     rights: &Rights,
     needed: Option<Right>,
@@ -94,7 +94,7 @@ fn lacking(
             Right::Write => "write permission",
             Right::Manage => "manage permission",
         }),
-        // Otherwise whoever may write could read any item, by changing nothing about it.
+        // Otherwise a write-only user could read any item with a no-op write.
         _ if request.shows_written() && !allow(Right::Read) => {
             Some("read permission for the returned values")
         }
@@ -103,10 +103,10 @@ fn lacking(
 }
 
 impl Caller<'_> {
-    /// Lets a request pass if its sender may do this with all tables that it names.
+    /// Checks the caller's permissions on all tables of a request.
     ///
     /// # Errors
-    /// An AccessDeniedException that names the first table of which this is not so.
+    /// An AccessDeniedException that names the first denied table.
     pub fn check(&self, operation: Operation, region: &str, request: &impl Named) -> Result<(), ApiError> {
         let Some(Signer { user, rights }) = &self.signer else { return Ok(()) };
         let source = request.source().map(|table| (table, Some(Right::Read)));
@@ -120,7 +120,7 @@ impl Caller<'_> {
         }
     }
 
-    /// Whether the sender is told that there is this table.
+    /// Whether the caller may see that this table exists.
     pub fn sees(&self, table: &str) -> bool {
         let signer = self.signer.as_ref().filter(|_| self.is_held);
         signer.is_none_or(|signer| signer.rights.allow_any(table))
@@ -133,7 +133,7 @@ mod tests {
     use evenkeel_dynamodb::ErrorKind;
     use evenkeel_dynamodb::request::{DeleteItem, DescribeTable, RestoreTableToPointInTime};
 
-    /// Why somebody with these rights may not do this; nothing if that is allowed.
+    /// The denial message under these permissions; `None` if allowed.
     fn denied(words: &str, operation: Operation, request: &impl Named) -> Option<String> {
         let rights = Arc::new(Rights::parse(words.split(' ')).unwrap());
         let (signer, forbidden) = (Some(Signer { user: "ann".into(), rights }), Cell::new(0));

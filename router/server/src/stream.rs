@@ -1,4 +1,4 @@
-//! A TCP stream that does not wait for ever for its peer to read, and makes sure that the last answer arrives.
+//! A TCP stream with a write timeout, and a lingering close so that the last response arrives.
 
 use bytes::Bytes;
 use std::future::Future;
@@ -10,12 +10,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// How long, after the last answer, bytes from the peer are still read and thrown away. Closing a connection with
-/// unread bytes resets it, and the peer may then lose the answer that says why.
+/// How long input is still read and discarded after the last response. Closing with unread bytes resets the connection,
+/// and the peer may lose the error response.
 const LINGER: Duration = Duration::from_secs(1);
 const DISCARD_BYTES: usize = 8 * 1024;
 
-/// See the module's text.
+/// A TCP stream with a write timeout and a lingering close.
 pub struct Patient {
     stream: TcpStream,
     /// Bytes that were read and are to be read again.
@@ -35,7 +35,7 @@ impl Patient {
         Patient { stream, given_back: Bytes::new(), unread_timeout, timer, waits: false, is_shut: false }
     }
 
-    /// Takes back all that was read last, for whoever reads next.
+    /// Pushes back the bytes last read, for the next reader.
     pub fn give_back(&mut self, bytes: Bytes) {
         assert!(self.given_back.is_empty(), "what was given back is read before anything else");
         self.given_back = bytes;

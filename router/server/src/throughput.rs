@@ -1,11 +1,11 @@
-//! The throughput of tables, as one worker counts it and gives it out.
+//! One worker's table throughput accounting and throttling.
 //!
-//! What a request costs is known only once it was carried out. So the least that it can cost is taken before, and the
-//! rest afterwards, by the sizes in the answer.
+//! A request's cost is known only after it runs. So the minimum is charged up front, and the rest afterwards from the
+//! sizes in the response.
 //!
-//! Each worker has a share of what a table may use, and asks the cluster twice a second for the next one. If the share is
-//! used up, a request waits for its turn, but not for long. Whoever is turned away is told that the table's quota is used
-//! up, never that of this worker.
+//! Each worker holds a share of a table's throughput, and renews it with global admission control twice per second.
+//! When the share is exhausted, a request waits briefly. A throttling error always names the table's quota, never the
+//! worker's.
 
 mod several;
 
@@ -23,16 +23,16 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-/// How often the next shares are asked for.
+/// The share renewal interval.
 const ASK_EVERY: Duration = Duration::from_millis(500);
-/// How long a request waits for its turn.
+/// How long a request may wait for tokens.
 const PATIENCE: Duration = Duration::from_millis(10);
-/// What is said of a request that a worker turns away.
+/// The message for a locally throttled request.
 pub const SHARE_USED: &str = "this worker has used up its share";
-/// Most requests that wait.
+/// Maximum waiting requests.
 const WAITING_MAX: usize = 256;
 
-/// What a worker knows of the throughput of tables.
+/// A worker's table throughput state.
 pub struct Throughput {
     live: Arc<Live>,
     consumption: Consumption,
@@ -44,14 +44,14 @@ pub struct Throughput {
 /// A request that waits, counted until this is dropped.
 struct Waiting<'a>(&'a Cell<usize>);
 
-/// What was taken for a request that is under way.
+/// The up-front charge of an in-flight request.
 struct Charge<'a> {
     throughput: &'a Throughput,
     table: &'a TableRow,
     counts: Rc<TableCounts>,
     way: Way,
     taken: Units,
-    /// Whether it was taken of the worker's share. If nothing is throttled, nobody takes anything there.
+    /// Whether it was taken from the worker's share, which is unused while throttling is off.
     is_of_share: bool,
 }
 
@@ -69,7 +69,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl Throughput {
-    /// That of a worker before its first request.
+    /// Creates a worker's initial state.
     pub fn new(live: Arc<Live>, shown: ShownTables) -> Throughput {
         let asker = getrandom::u64().expect("the kernel's random source works on every supported kernel");
         Throughput {
@@ -81,7 +81,7 @@ impl Throughput {
         }
     }
 
-    /// Asks for the next shares again and again, used or not, as long as it is polled.
+    /// Renews the shares periodically, even when idle, for as long as it is polled.
     pub async fn follow_shares(&self, client: &Client) {
         let mut every = interval(ASK_EVERY);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -102,8 +102,7 @@ impl Throughput {
         }
     }
 
-    /// Reads items of a table. `bytes` says how many bytes of items an answer was read from; `now` is a moment not long
-    /// ago.
+    /// Runs and charges a read. `bytes` gives the item bytes read for a result; `now` is a recent instant.
     ///
     /// # Errors
     /// [`Error::Throttled`], and those of `reading`.
@@ -121,8 +120,7 @@ impl Throughput {
         result
     }
 
-    /// Writes an item of a table. `new_bytes` is the size of the new one, if it is known before; `now` is a moment not
-    /// long ago.
+    /// Runs and charges a write. `new_bytes` is the new item's size, if known in advance; `now` is a recent instant.
     ///
     /// # Errors
     /// [`Error::Throttled`], and those of `writing`.
@@ -138,30 +136,29 @@ impl Throughput {
         let result = writing.await;
         charge.settle(&result, |written| match written.charged_bytes {
             Some(bytes) => Some(write_units(bytes)),
-            // The attempt that has made the write was charged for it.
+            // The attempt that applied the write was already charged.
             None => matches!(attempt, Attempt::Again(_)).then_some(Units::ZERO),
         });
         result
     }
 
-    /// Counts a request that was answered with a throttle.
+    /// Counts a throttled request.
     pub fn throttle_request(&self, table: &TableRow) {
         self.consumption.of(table).throttle_request();
     }
 
-    /// Adds what was counted to the metrics, and what became of requests to the window of this moment, in seconds since
-    /// 1970.
+    /// Publishes the metrics, and adds request outcomes to the window containing this Unix time.
     pub fn report(&self, now_s: u64, windows: &Mutex<Windows>) {
         self.consumption.report();
         self.consumption.felt.report(now_s, &self.consumption, windows);
     }
 
-    /// The numbers of all tables.
+    /// The counters of all tables.
     pub fn consumption(&self) -> &Consumption {
         &self.consumption
     }
 
-    /// Takes units for a request, and waits until it may be carried out.
+    /// Takes units for a request, waiting if necessary.
     async fn take<'a>(
         &'a self,
         table: &'a TableRow,
@@ -171,12 +168,12 @@ impl Throughput {
     ) -> Result<Charge<'a>, Error> {
         let (counts, throttles) = (self.consumption.of(table), self.live.throttles());
         if throttles && !self.take_at_once(table, way, units, now) {
-            // Some may have come since then.
+            // The bucket may have refilled since.
             match self.take_share(table, way, units, Instant::now()) {
                 Ok(None) => {}
                 Ok(Some(turn)) => {
                     let _waiting = Waiting::new(&self.waiting);
-                    // In memory of its own, because few requests need it.
+                    // Boxed, because few requests need it.
                     Box::pin(sleep(turn)).await;
                 }
                 Err(error) => {
@@ -189,14 +186,13 @@ impl Throughput {
         Ok(Charge { throughput: self, table, counts, way, taken: units, is_of_share: throttles })
     }
 
-    /// Takes units of the share in a table, if there are any; returns whether it did.
+    /// Takes units from the table's local token bucket, and returns whether it could.
     fn take_at_once(&self, table: &TableRow, way: Way, units: Units, now: Instant) -> bool {
         let now_us = self.microseconds(now);
         self.purse.borrow_mut().take(table.id, &table.for_partitions(), way, units, now_us).is_ok()
     }
 
-    /// Takes units of the share in a table. If there are none, but soon will be, yields how long the request has to wait
-    /// for its turn.
+    /// Takes units from the table's local token bucket. If they will be available soon, returns the wait.
     fn take_share(
         &self,
         table: &TableRow,
@@ -209,7 +205,7 @@ impl Throughput {
         let Err(wait_us) = taken else { return Ok(None) };
         let wait = Duration::from_micros(wait_us);
         if wait <= PATIENCE && self.waiting.get() < WAITING_MAX {
-            // Taken in advance, so that whoever comes next has a later turn.
+            // Reserve them now, so that later requests queue after this one.
             purse.settle(table.id, way, units);
             return Ok(Some(wait));
         }
@@ -225,7 +221,7 @@ impl Throughput {
 }
 
 impl Charge<'_> {
-    /// Corrects what was taken to what the request has cost. If `cost` does not know it, what was taken stands.
+    /// Adjusts the charge to the actual cost. If `cost` is unknown, the charge stays.
     fn settle<T>(self, result: &Result<T, Error>, cost: impl FnOnce(&T) -> Option<Units>) {
         let cost = match result {
             Ok(done) => cost(done),

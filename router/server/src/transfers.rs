@@ -1,7 +1,7 @@
-//! Exports and imports. Each runs in the router that was asked for it, on a thread of its own.
+//! Export and import jobs. Each runs on its own thread, in the router that received the request.
 //!
-//! What is known of one is an object of the archive, so any router can tell how far it is. Whoever runs it writes that object
-//! again every few seconds. If it has not done so for a minute, it is gone, and the export or import has failed.
+//! A job's state is an archive object, so any router can report its progress. The running router rewrites that object
+//! every few seconds as a heartbeat. After a minute without one, the job counts as failed.
 
 mod changes;
 mod export;

@@ -1,5 +1,5 @@
-//! Who may look at the admin endpoint of a process: on an address that others can reach, users who may read all tables,
-//! by their passes. Whoever reaches a loopback address is on this machine, and may.
+//! Admin endpoint authentication. A non-loopback address requires the password of a user with read permission on all
+//! tables. A loopback address is open, since its callers are local.
 
 use evenkeel_authentication::hash_of_pass;
 use evenkeel_client::Client;
@@ -8,15 +8,15 @@ use evenkeel_process::{Guard, NotLetIn};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-/// The client by which a process follows the users of its cluster, as soon as it is connected.
+/// The client that caches the cluster's users, once connected.
 pub type Followed = Arc<OnceLock<Client>>;
 
-/// Whether an admin endpoint at this address asks who looks at it.
+/// Whether an admin endpoint at this address requires authentication.
 pub fn are_asked(listen: SocketAddr) -> bool {
     !listen.ip().to_canonical().is_loopback()
 }
 
-/// What asks them, by the users that a client follows; nothing on a loopback address.
+/// The authenticator backed by a client's user cache; `None` on a loopback address.
 pub fn guard(listen: SocketAddr, users: Followed) -> Option<Guard> {
     let may_look = move |name: &str, pass: &str| -> Result<(), NotLetIn> {
         let user = users.get().ok_or(NotLetIn::NotYet)?.known_user(name);

@@ -33,20 +33,20 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
 
-/// Connections that wait to be accepted.
+/// The listen backlog.
 const BACKLOG: i32 = 1024;
-/// How long requests under way may take when the router stops.
+/// Timeout for draining in-flight requests at shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
 /// Pause after a connection could not be accepted, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// How long the last word of a router may take that stops.
+/// Timeout of the final availability report at shutdown.
 const LAST_WORD: Duration = Duration::from_secs(1);
 
 /// A listening socket whose address other workers may share.
 ///
 /// # Errors
-/// What the system said.
+/// The I/O error.
 pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
@@ -63,7 +63,7 @@ pub struct Worker {
     pub index: usize,
     /// Its listening socket.
     pub listener: std::net::TcpListener,
-    /// What it proves itself to applications with, if the API speaks TLS.
+    /// The API's TLS configuration, if any.
     pub https: Option<Https>,
     /// How to reach the cluster.
     pub client: ClientConfig,
@@ -73,29 +73,29 @@ pub struct Worker {
     pub live: Arc<Live>,
     /// Whether signatures are verified.
     pub mode: AuthenticationMode,
-    /// The key that opens the secrets of users.
+    /// The key that decrypts user secrets.
     pub key: Option<Arc<SealingKey>>,
-    /// What the router is called where requests are followed.
+    /// The router's name in traces.
     pub name: Arc<str>,
-    /// Of so many requests one is followed.
+    /// Trace one in this many requests.
     pub trace_every: u32,
-    /// How much all workers take on at once.
+    /// Overload protection, shared by all workers.
     pub admission: Admission,
     /// The open connections of all workers.
     pub places: Places,
-    /// Where to report whether the router can work; set for the one worker that does so.
+    /// The readiness state; set only for the worker that probes.
     pub readiness: Option<Arc<Readiness>>,
-    /// What became of the requests to all workers, as far as the cluster was not told.
+    /// The unreported request outcomes of all workers.
     pub windows: Arc<Mutex<Windows>>,
     /// The tables that metrics show by name.
     pub shown: ShownTables,
-    /// As whom to tell it; set for the one worker that does so.
+    /// The reporter identity; set only for the worker that reports availability.
     pub teller: Option<Teller>,
-    /// Where to show that the worker moves on.
+    /// The worker's liveness signal.
     pub pulse: Arc<Pulse>,
-    /// Where to leave the client for those who ask about users.
+    /// Receives the client, for user look-ups.
     pub users: Followed,
-    /// Its way to the archive, if there is one.
+    /// Its archive handle, if configured.
     pub archive: Option<Archive>,
     /// Turns true when the router stops.
     pub stop: watch::Receiver<bool>,
@@ -121,7 +121,7 @@ impl Worker {
             (Ok(listener), Ok(client)) => (listener, client),
             (Err(error), _) | (_, Err(error)) => return ready(Err(error)),
         };
-        // The first worker's will do.
+        // The first worker's client is enough.
         let _ = self.users.set(client.clone());
         let front = Rc::new(Front {
             client,
@@ -175,7 +175,7 @@ impl Worker {
         let _ = tokio::time::timeout(DRAIN, all_drained.recv()).await;
         front.throughput.report(now_s().unsigned_abs(), &self.windows);
         if let Some(teller) = &self.teller {
-            // The window of this moment, too: what a restart costs must not be lost with it.
+            // Include the current window, so that failures caused by a restart are recorded.
             let telling = front.client.tell_ended(&self.windows, teller, u64::MAX);
             let _ = tokio::time::timeout(LAST_WORD, telling).await;
         }

@@ -1,6 +1,6 @@
-//! Tells the end of an import from the death of a worker.
+//! Distinguishes the end of an import from a worker crash.
 //!
-//! A channel closes in both cases. So the reader reports how many records it has read, and each must have an outcome.
+//! The channel closes in both cases. So the reader reports how many records it read, and each must have an outcome.
 
 /// An import whose reader or one of whose writers died.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

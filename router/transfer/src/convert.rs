@@ -1,9 +1,8 @@
-//! One JSON object to the attributes of one item, and to its key.
+//! Converts a JSON object to an item and its key.
 //!
-//! Two notations are read: plain JSON, whose types become S, N, BOOL, NULL, L and M, and DynamoDB's typed
-//! JSON, bare, under `Item` as its exports have it, or as a change of its incremental exports. Numbers are taken
-//! from their text, so no digit is lost. Everything that a cluster would refuse of an item is refused here first,
-//! so that the reason can name the attribute.
+//! Two formats are supported: plain JSON, whose types become S, N, BOOL, NULL, L and M, and DynamoDB's typed JSON
+//! (bare, under `Item` as in exports, or as an incremental export change). Numbers are parsed from their text without
+//! loss. Anything that the cluster would reject is rejected here first, so that the error can name the attribute.
 //!
 //! This module knows nothing of files, line numbers or sockets.
 
@@ -28,7 +27,7 @@ pub enum Format {
     Dynamodb,
 }
 
-/// Why a line is no item of the table.
+/// Why a line is not a valid item for the table.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LineError {
     /// Not JSON.
@@ -36,18 +35,18 @@ pub enum LineError {
     Json {
         /// What is wrong.
         reason: String,
-        /// The line of the object on which it is, from 1.
+        /// The line within the object, from 1.
         line: usize,
-        /// Its place on that line, from 1.
+        /// The column, from 1.
         column: usize,
     },
-    /// JSON, but no object.
+    /// Valid JSON, but not an object.
     #[error("the line is not a JSON object")]
     NotAnObject,
-    /// A fault outside the attributes.
+    /// An error outside the attributes.
     #[error(transparent)]
     Value(#[from] ValueError),
-    /// Ion of something else.
+    /// Ion that is not an export record.
     #[error("the line has neither Item nor Record; one of them must wrap each Ion item")]
     NotExported,
     /// A value that cannot be stored.
@@ -64,7 +63,7 @@ pub enum LineError {
         /// Its name.
         name: String,
     },
-    /// A key attribute has another type than the table wants.
+    /// A key attribute has the wrong type.
     #[error("key attribute {name:?} has type {found}, but the table requires {wanted}")]
     KeyType {
         /// Its name.
@@ -87,7 +86,7 @@ pub enum LineError {
     /// A cell that is not empty has no column.
     #[error("cell {cell} has no column name; name its column in the header, or remove it")]
     NoColumn {
-        /// Its place in the row, from 1.
+        /// Its position in the row, from 1.
         cell: usize,
     },
     /// A row that ends too early.
@@ -112,7 +111,7 @@ pub enum ValueError {
     /// Not a number that can be stored.
     #[error("{0}")]
     Number(#[from] NumberError),
-    /// A cell that is no number.
+    /// A cell that is not a number.
     #[error("{0:?} is not a number; write it as in 1234.5, without a unit or thousands separator")]
     NotANumber(String),
     /// Not base64.
@@ -155,17 +154,17 @@ pub enum ValueError {
     Name,
 }
 
-/// What a record does to a table.
+/// The put or delete that a record represents.
 #[derive(Debug, PartialEq)]
 pub struct Change {
     /// The encoded key.
     pub key: Vec<u8>,
-    /// The attributes of the item, key attributes included; nothing if it is deleted.
+    /// The attributes of the item, key attributes included; `None` if it is deleted.
     pub item: Option<Attributes>,
 }
 
-/// The notation that an object is written in; nothing if it is not a JSON object. `key` is an attribute that every
-/// item has: in plain JSON it is no object, so one with a type is enough, whatever is wrong with the others.
+/// Detects an object's format; `None` if it is not a JSON object. `key` is an attribute of every item. It is never an
+/// object in plain JSON, so a typed key decides, even if other attributes are malformed.
 pub fn detect(text: &str, key: &str) -> Option<Format> {
     let Members(members) = serde_json::from_str(text).ok()?;
     let typed = !members.is_empty() && members.iter().all(|(_, raw)| type_of(raw).is_some())
@@ -174,13 +173,13 @@ pub fn detect(text: &str, key: &str) -> Option<Format> {
     Some(if exported { Format::Dynamodb } else { Format::Plain })
 }
 
-/// What a JSON object does to a table, checked against the table's schema and the limits of an item.
+/// Converts a JSON object to a change, validated against the schema and item limits.
 ///
 /// # Errors
-/// The first thing that keeps it from being an item of the table.
+/// The first validation error.
 pub fn change(text: &str, format: Format, schema: &KeySchema) -> Result<Change, LineError> {
     if !text.trim_start().starts_with('{') {
-        // What is not even JSON is reported as that.
+        // Report syntax errors first.
         let _: &RawValue = serde_json::from_str(text).map_err(malformed)?;
         return Err(LineError::NotAnObject);
     }
@@ -260,7 +259,7 @@ fn malformed(error: serde_json::Error) -> LineError {
     LineError::Json { reason: reason(&error), line: error.line(), column: error.column() }
 }
 
-/// The message without its place.
+/// The message without its position.
 fn reason(error: &serde_json::Error) -> String {
     let text = error.to_string();
     text.rsplit_once(" at line ").map_or(text.as_str(), |(reason, _)| reason).to_owned()
@@ -338,7 +337,7 @@ fn list(raw: &RawValue, levels: usize, value_of: ReadValue) -> Result<AttributeV
     Ok(AttributeValue::L(values?))
 }
 
-/// The ten types, the first byte of their values in JSON, and the words for those.
+/// The ten types, with the first byte of their JSON values and a description of those.
 const TYPES: [(&str, &[u8], &str); 10] = [
     ("S", b"\"", "a string"),
     ("N", b"\"", "a string of digits"),
@@ -369,7 +368,7 @@ fn type_of(raw: &RawValue) -> Option<&'static str> {
     TYPES[at].1.contains(&first_byte(inner)).then_some(TYPES[at].0)
 }
 
-/// The members under `Item`, where they are typed and `Item` itself is not an attribute; also in a request to put it.
+/// The typed members under `Item`, also inside a put request, unless `Item` is itself an attribute.
 fn exported_item<'a>(members: &[(String, &'a RawValue)]) -> Option<Entries<'a>> {
     let [(name, raw)] = members else { return None };
     if first_byte(raw) != b'{' || type_of(raw).is_some() {
@@ -433,7 +432,7 @@ fn set<T: Ord>(
     sorted_set(elements.into_iter().map(member).collect::<Result<Vec<T>, ValueError>>()?)
 }
 
-/// The members of a set in their order.
+/// Sorts a set's members.
 fn sorted_set<T: Ord>(mut members: Vec<T>) -> Result<Vec<T>, ValueError> {
     members.sort();
     if members.is_empty() {

@@ -22,19 +22,19 @@ use std::io::Write;
 pub use lines::ItemChange;
 pub use manifest::About;
 
-/// A data file ends with the item that gives it this many compressed bytes.
+/// A data file is closed once it reaches this compressed size.
 pub const FILE_BYTES: usize = 64 * 1024 * 1024;
 /// Characters of the names of data files.
 const NAME_CHARACTERS: usize = 26;
-/// What they are. Each stands for five bits.
+/// Their alphabet: five bits per character.
 const NAME_LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
 /// Where the files of an export are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportPlace {
-    /// What all names begin with.
+    /// The object key prefix.
     pub prefix: Option<String>,
-    /// What the export is called.
+    /// The export ID.
     pub id: JobId,
     /// Whether it holds changes only.
     pub is_incremental: bool,
@@ -45,12 +45,11 @@ pub struct ExportPlace {
 pub struct File {
     /// Its name, with folders.
     pub name: String,
-    /// All of it.
+    /// Its content.
     pub content: Vec<u8>,
 }
 
-/// An export that is being written. Whoever writes it stores each file before the next one is asked for. `random` names
-/// the data files.
+/// An export writer. The caller must store each file before requesting the next. `random` generates data file names.
 pub struct Export<R> {
     place: ExportPlace,
     format: ExportFormat,
@@ -58,7 +57,7 @@ pub struct Export<R> {
     /// The data file that is being filled, and how many items it has.
     data: GzEncoder<Vec<u8>>,
     data_items: u64,
-    /// The lines about those that are full.
+    /// The manifest lines of completed data files.
     files: Vec<u8>,
     items: u64,
     bytes: u64,
@@ -67,12 +66,12 @@ pub struct Export<R> {
 
 impl ExportPlace {
     fn exports(&self) -> String {
-        // Stores know no empty folders.
+        // Object stores do not allow empty path segments.
         let prefix = self.prefix.as_deref().unwrap_or_default().trim_matches('/');
         if prefix.is_empty() { "AWSDynamoDB".to_owned() } else { format!("{prefix}/AWSDynamoDB") }
     }
 
-    /// The name of one of the files about the export.
+    /// The name of a metadata file.
     fn about(&self, name: &str) -> String {
         format!("{}/{}/{name}", self.exports(), self.id)
     }
@@ -91,7 +90,7 @@ impl ExportPlace {
 }
 
 impl<R: FnMut() -> u64> Export<R> {
-    /// Begins an export. Its first file shows whether any can be written.
+    /// Starts an export. Its first file tests write access.
     pub fn begin(place: ExportPlace, format: ExportFormat, random: R) -> (Export<R>, File) {
         let started = File { name: place.about("_started"), content: Vec::new() };
         let export = Export {
@@ -108,14 +107,14 @@ impl<R: FnMut() -> u64> Export<R> {
         (export, started)
     }
 
-    /// Adds an item; yields a data file if that is full.
+    /// Adds an item; returns a data file if that is full.
     pub fn add_item(&mut self, item: &ItemView<'_>) -> Option<File> {
         self.line.clear();
         lines::write_item(&mut self.line, self.format, item.attributes());
         self.add_line(item.header().item_bytes.into())
     }
 
-    /// Adds the change of an item; yields a data file if that is full.
+    /// Adds the change of an item; returns a data file if that is full.
     pub fn add_change(&mut self, change: &ItemChange<'_>) -> Option<File> {
         self.line.clear();
         lines::write_change(&mut self.line, self.format, change);
@@ -149,7 +148,7 @@ impl<R: FnMut() -> u64> Export<R> {
         self.bytes
     }
 
-    /// The files that are missing, in their order.
+    /// Returns the remaining files, in write order.
     pub fn finish(mut self, about: &About) -> Vec<File> {
         // DynamoDB writes one even if there are no items.
         let data = (self.data_items > 0 || self.files.is_empty()).then(|| self.next_file());
@@ -160,7 +159,7 @@ impl<R: FnMut() -> u64> Export<R> {
                 name: self.place.about(&name.replace(".json", ".md5")),
                 content: manifest::md5_base64(&content).into_bytes(),
             };
-            // What is looked for comes last.
+            // The file that readers look for comes last.
             [checksum, File { name: self.place.about(name), content }]
         });
         data.into_iter().chain(with_checksum).collect()

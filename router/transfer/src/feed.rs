@@ -17,22 +17,22 @@ const REASON_BYTES_MAX: usize = 1024;
 
 /// Receives what a [`Feed`] reads.
 pub trait Sink {
-    /// Takes what a record does to the table, or why it is rejected. Breaks to stop reading.
+    /// Receives a record's change or error. Breaks to stop reading.
     fn record(&mut self, origin: Origin, change: Result<Change, String>) -> ControlFlow<()>;
 
     /// Takes a warning about the source of this name.
     fn warning(&mut self, name: &str, text: &str);
 }
 
-/// What is to be read, and how.
+/// Import sources and parsing options.
 pub struct Feed {
     /// The sources in their order.
     pub sources: Vec<Source>,
-    /// The notation, or nothing to tell it for each source.
+    /// The format; `None` detects it per source.
     pub notation: Option<Notation>,
-    /// What text without a byte order mark is encoded in, if that is not UTF-8.
+    /// The encoding of text without a byte order mark, if not UTF-8.
     pub encoding: Option<&'static Encoding>,
-    /// What columns of CSV hold, if that is not text.
+    /// The types of non-string CSV columns.
     pub columns: Vec<Column>,
     /// The keys of the table that the records are for.
     pub schema: KeySchema,
@@ -43,7 +43,7 @@ pub struct Feed {
 /// Where a record of one of the sources begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin {
-    /// The source's place among all, from 0.
+    /// The source's zero-based index.
     pub source: usize,
     /// The line, from 1.
     pub line: u64,
@@ -55,9 +55,9 @@ pub struct Origin {
 pub struct ReadFault {
     /// The source.
     pub name: String,
-    /// The line that was being read, if it came so far.
+    /// The line being read, if reading had started.
     pub line: Option<u64>,
-    /// What the system says.
+    /// The I/O error.
     pub source: io::Error,
 }
 
@@ -119,7 +119,7 @@ impl Feed {
             |text| Records::new(text, self.notation.clone(), &self.schema, &self.index_keys, &self.columns);
         let mut records = match text.and_then(open) {
             Ok(records) => records,
-            // A file of another kind, as may lie in a folder, costs itself only.
+            // An unrelated file in a folder fails alone.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 return Ok(sink.record(Origin { source: index, line: 1 }, Err(shortened(error.to_string()))));
             }

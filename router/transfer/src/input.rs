@@ -28,8 +28,8 @@ pub enum Source {
 }
 
 impl Source {
-    /// What an argument of the command line names: a folder names the files in it. The checksums of an export are
-    /// verified here, before anything is written.
+    /// Resolves a command-line argument, expanding a folder to its files. Verifies an export's checksums before
+    /// anything is written.
     ///
     /// # Errors
     /// What is wrong with the file or folder.
@@ -39,7 +39,7 @@ impl Source {
             "-" => Ok(vec![Source::StandardInput]),
             _ if path.is_dir() => folder::files(path),
             _ => {
-                // A wrong name is told before anything is written. Nothing is opened yet: it may be a pipe.
+                // Report a bad path before anything is written. Do not open it yet: it may be a pipe.
                 path.metadata().map_err(folder::unreadable(path))?;
                 Ok(vec![Source::File(path.to_owned())])
             }
@@ -54,7 +54,7 @@ impl Source {
         }
     }
 
-    /// Whether this is the file at a path, whatever it is called there.
+    /// Whether `path` refers to the same file, under any name.
     pub fn is_at(&self, path: &Path) -> bool {
         let id = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
         match self {
@@ -65,7 +65,7 @@ impl Source {
         }
     }
 
-    /// Bytes to read, where they are known before.
+    /// The size in bytes, if known.
     pub fn bytes(&self) -> Option<u64> {
         match self {
             Source::StandardInput => None,
@@ -73,10 +73,10 @@ impl Source {
         }
     }
 
-    /// Opens the source; `count` is told of all bytes as they are read, before decompression.
+    /// Opens the source. `count` receives the bytes read, before decompression.
     ///
     /// # Errors
-    /// What the system says about opening or reading the first bytes, and what they are if they are no text.
+    /// An I/O error, or the detected file type if it is not text.
     pub fn open(
         &self,
         encoding: Option<&'static Encoding>,
@@ -90,10 +90,10 @@ impl Source {
     }
 }
 
-/// The text of what is read, which may be compressed; `count` is told of all bytes as they are read.
+/// Opens a possibly compressed reader as text. `count` receives the bytes read.
 ///
 /// # Errors
-/// What the reader says about the first bytes, and what they are if they are no text.
+/// An I/O error, or the detected file type if it is not text.
 pub fn open(
     raw: impl Read + Send + 'static,
     encoding: Option<&'static Encoding>,

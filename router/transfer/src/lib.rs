@@ -1,9 +1,9 @@
-//! Files of items: what DynamoDB exports and imports, and what people have besides.
+//! Import and export files: DynamoDB's formats and other common ones.
 //!
-//! A [`Feed`] reads [sources](input) one after the other. What is in them becomes [records], and each of these a [change
-//! of a table](convert). An [`export::Export`] makes files of items.
+//! A [`Feed`] reads [sources](input) in order, splits them into [records], and converts each to a table change. An
+//! [`export::Export`] writes items to files.
 //!
-//! This crate knows neither stores nor clusters.
+//! This crate knows nothing of object stores or clusters.
 
 mod completion;
 pub mod convert;

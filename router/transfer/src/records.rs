@@ -1,4 +1,4 @@
-//! The records of a source, whatever they are written in, as changes of a table.
+//! Parses a source's records, in any format, into table changes.
 
 mod csv;
 mod ion;
@@ -20,32 +20,32 @@ use std::sync::Arc;
 /// How much of a text that does not begin as JSON is searched for a header.
 const SEARCHED_BYTES_MAX: usize = 64 * 1024;
 
-/// What the records of a source are written in.
+/// A source's record format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notation {
     /// JSON, in a known format or in that of its first object.
     Json(Option<Format>),
     /// Amazon Ion, text or binary.
     Ion,
-    /// CSV. The first row that names the keys is the header, and tells the delimiter.
+    /// CSV. The first row that names the keys is the header, and determines the delimiter.
     Csv,
-    /// CSV of a known form.
+    /// CSV in a given dialect.
     CsvAs(CsvForm),
 }
 
-/// How CSV is written, where that is known.
+/// An explicit CSV dialect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CsvForm {
-    /// What stands between cells.
+    /// The cell delimiter.
     pub delimiter: u8,
-    /// The names of the columns; without them they stand in the first row.
+    /// The column names; if `None`, the first row has them.
     pub header: Option<Arc<[String]>>,
 }
 
-/// Why a record has no text.
+/// Why a record cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
-    /// No item is so long.
+    /// Longer than any item.
     #[error("the record is longer than {VALUE_BYTES_MAX} bytes; the item size limit is 409600")]
     TooLong,
     /// Not UTF-8.
@@ -56,10 +56,10 @@ pub enum Unreadable {
     /// The end of the file came first.
     #[error("the file is truncated: it ends inside a list")]
     Unclosed,
-    /// A cell does not end.
+    /// A quoted cell is not closed.
     #[error("a quote is opened here and not closed; close it, or double it if it belongs to the text")]
     Unquoted,
-    /// The names of the columns and no cells.
+    /// The row repeats the header.
     #[error("this line repeats the header, as in concatenated files; it is not an item")]
     HeaderAgain,
     /// A quoted cell goes on after its closing quote.
@@ -90,7 +90,7 @@ impl Unreadable {
     const ION_UNCLOSED: Unreadable = Unreadable::Ion("a bracket, quote or comment is not closed");
 }
 
-/// Why the records of a source cannot be told apart.
+/// Why a source cannot be split into records.
 #[derive(Debug, thiserror::Error)]
 enum NotationError {
     #[error(
@@ -119,7 +119,7 @@ enum NotationError {
 pub struct Record {
     /// The line that it begins on or, if it is malformed, the one with the fault; from 1.
     pub line: u64,
-    /// What it does to the table, or why it is no item of it.
+    /// Its change, or why it is invalid.
     pub change: Result<Change, String>,
 }
 
@@ -140,7 +140,7 @@ pub enum Records {
     Csv {
         /// Its rows.
         rows: Box<Rows>,
-        /// What stands in them.
+        /// Their columns.
         columns: Vec<Column>,
         /// A skipped row label was more than a row number.
         has_lost_labels: bool,
@@ -152,11 +152,11 @@ fn keys(schema: &KeySchema) -> impl Iterator<Item = &KeyAttribute> {
 }
 
 impl Records {
-    /// The records of a text, in this notation or in the one that it begins with. `typed` says what columns of CSV
-    /// hold that are neither keys of the table nor `index_keys`.
+    /// Reads records in the given or detected format. `typed` gives the types of CSV columns other than table keys and
+    /// `index_keys`.
     ///
     /// # Errors
-    /// What the reader says; a header that is missing or cannot be used.
+    /// An I/O error; a header that is missing or cannot be used.
     pub fn new(
         mut text: Text,
         notation: Option<Notation>,
@@ -209,10 +209,10 @@ impl Records {
         }
     }
 
-    /// The next record, nothing at the end.
+    /// The next record, `None` at the end.
     ///
     /// # Errors
-    /// What the reader says.
+    /// An I/O error.
     pub fn next_record(&mut self, schema: &KeySchema) -> io::Result<Option<Record>> {
         match self {
             Records::Ion(stream) => stream.next_record(schema),
@@ -246,7 +246,7 @@ fn json_record(value: &json::Value<'_>, format: &mut Option<Format>, schema: &Ke
         }
         let detected = format.or_else(|| convert::detect(text, &schema.partition.name));
         let change = convert::change(text, detected.unwrap_or(Format::Plain), schema);
-        // A bad line says nothing about the lines behind it.
+        // A bad line must not determine the format of later ones.
         if change.is_ok() {
             *format = detected;
         }
@@ -266,7 +266,7 @@ fn invalid<T>(error: NotationError) -> io::Result<T> {
     Err(io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// The header of CSV of a known form.
+/// The header of CSV in a given dialect.
 fn known_header(text: &mut Text, form: &CsvForm) -> io::Result<Header> {
     let mut is_last = false;
     loop {
@@ -282,7 +282,7 @@ fn known_header(text: &mut Text, form: &CsvForm) -> io::Result<Header> {
     }
 }
 
-/// The header of a text that is CSV; nothing if it is JSON.
+/// The header of a text that is CSV; `None` if it is JSON.
 fn find_header(text: &mut Text, is_csv: bool, keys: &[&str]) -> io::Result<Option<Header>> {
     let begins_json = |line: &[u8]| !is_csv && matches!(line.trim_ascii_start(), [b'{' | b'[', ..]);
     let mut is_last = false;
@@ -315,7 +315,7 @@ fn find_header(text: &mut Text, is_csv: bool, keys: &[&str]) -> io::Result<Optio
     }
 }
 
-/// What a text is that people take for JSON or CSV, told by its beginning: lines of it may look like a header.
+/// Recognizes formats often mistaken for JSON or CSV, whose lines may look like a header.
 fn of_another_kind(text: &[u8]) -> Option<NotationError> {
     if text.get(257..).is_some_and(|rest| rest.starts_with(b"ustar")) {
         return Some(NotationError::Archive);

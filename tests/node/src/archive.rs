@@ -1,4 +1,4 @@
-//! Archives as a whole, in memory.
+//! End-to-end archive tests, in memory.
 
 mod collector;
 mod cores;

@@ -1,4 +1,4 @@
-//! When somebody should look after a cluster, and what to do then.
+//! Alarm definitions, evaluation and notification.
 
 mod alarm;
 mod calls;

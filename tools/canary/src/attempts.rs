@@ -1,5 +1,5 @@
-//! An operation as SDKs carry it out: three attempts, the first at its own router and the others at the next ones,
-//! because clients go to the next address of a name.
+//! SDK-style retries: three attempts, starting at the assigned router and moving to the next, as clients do with a
+//! name's addresses.
 
 use crate::probe::{Question, is_partial};
 use crate::routers::Router;
@@ -14,9 +14,9 @@ use tokio::time::{sleep, timeout};
 
 /// As many attempts as SDKs make in their standard mode.
 const ATTEMPTS_MAX: u32 = 3;
-/// Routers keep the way of a request with this header, for `evenkeel trace`.
+/// Makes routers record a trace for `evenkeel trace`.
 const TRACE: HeaderName = HeaderName::from_static("x-evenkeel-trace");
-/// Refusals because of the access key, its rights or the table. Somebody has changed what the canary has prepared.
+/// Errors about the access key, its permissions or the table, which mean that the canary's setup was changed.
 const UNPREPARED: [&str; 6] = [
     "MissingAuthenticationTokenException",
     "UnrecognizedClientException",
@@ -26,56 +26,56 @@ const UNPREPARED: [&str; 6] = [
     "ResourceNotFoundException",
 ];
 
-/// How an operation is carried out.
+/// Options for one operation.
 #[derive(Clone, Debug)]
 pub struct Manner {
-    /// Names it towards the routers.
+    /// The invocation id sent to routers.
     pub invocation: String,
-    /// Whether connections are made for it.
+    /// Whether to use new connections.
     pub is_new: bool,
-    /// Whether routers and nodes note its way.
+    /// Whether to request a trace.
     pub is_followed: bool,
-    /// How long an attempt may take.
+    /// Timeout per attempt.
     pub patience: Duration,
     /// Pause before the second attempt. It is twice as long before the third.
     pub pause: Duration,
 }
 
-/// What became of an operation.
+/// An operation's outcome.
 #[derive(Debug, PartialEq)]
 pub enum Outcome {
-    /// It was answered.
+    /// It succeeded.
     Done(Value),
-    /// More was asked for than the table may use.
+    /// The table's throughput limit was exceeded.
     Throttled,
-    /// All attempts have failed, or it was refused.
+    /// All attempts failed, or it was rejected.
     Lost,
-    /// It was refused because of what has to be prepared before.
+    /// It was rejected because of missing setup.
     Unprepared,
 }
 
 /// An attempt that has ended.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Attempt {
-    /// Where.
+    /// The router used.
     pub router: SocketAddr,
-    /// What was wrong, if anything was. A router that refuses answers, too.
+    /// The error, if any. A rejection still counts as a response.
     pub fault: Option<String>,
     /// Whether the router has failed.
     pub is_failed: bool,
 }
 
-/// What an answer means for the operation.
+/// A classified response.
 enum Said {
     Whole(Value),
-    /// To be asked again.
+    /// A retryable failure.
     Failed(String),
     Throttled(String),
     Refused(String),
     Unprepared(String),
 }
 
-/// Carries out an operation, and yields its attempts, too. The first one goes to the first of the routers.
+/// Executes an operation, starting at the first router. Also returns its attempts.
 pub async fn carry_out(
     question: &Question,
     routers: &[Rc<Router>],
@@ -131,7 +131,7 @@ async fn ask(question: &Question, router: &Router, headers: &HeaderMap, manner: 
     }
 }
 
-/// Why there was no answer. A connection that was not made names its address by itself, and each fault is told with that.
+/// Describes a transport error without the router's address, which every report adds anyway.
 fn unanswered(fault: &Fault, router: SocketAddr) -> String {
     match fault.message.strip_prefix(&format!("{router}: ")) {
         Some(reason) => reason.to_owned(),
@@ -142,7 +142,7 @@ fn unanswered(fault: &Fault, router: SocketAddr) -> String {
 fn read(answer: Answer) -> Said {
     let status = answer.status;
     match answer.success() {
-        // What cannot be read holds no item, which is found out by whoever looks for one.
+        // An unparsable body has no item, which the caller's check detects.
         Ok(body) => match serde_json::from_slice(&body).unwrap_or_default() {
             part if is_partial(&part) => Said::Failed("a batch returned unprocessed items".to_owned()),
             whole => Said::Whole(whole),
@@ -185,7 +185,7 @@ mod tests {
         Notes::new("db1", 0, Instant::now()).ask(Kind::Put).unwrap()
     }
 
-    /// What becomes of an operation whose attempts are answered so, and the heads of the requests that came.
+    /// Runs an operation against scripted responses. Also returns the request headers.
     async fn answered(answers: &[(u16, &str)], is_new: bool) -> (Outcome, Vec<Attempt>, Vec<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let known = router(listener.local_addr().unwrap()).await;
@@ -229,7 +229,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_router_that_takes_no_connections_is_named_once() {
-        // Nobody listens there, and nobody else can.
+        // Reserve a port without listening on it.
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let address = socket.local_addr().unwrap();

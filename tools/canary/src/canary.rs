@@ -1,4 +1,4 @@
-//! A canary at work: all that its thread does, side by side.
+//! The concurrent tasks of a canary's thread.
 
 use crate::alarms::{Calls, Outbox};
 use crate::attempts::{Attempt, Manner, Outcome, carry_out};
@@ -24,78 +24,78 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Operations under way at most. What is due beyond that is lost, as where requests of an application pile up.
+/// In-flight limit. Operations beyond it count as failed, like an application's piled-up requests.
 pub const UNDER_WAY_MAX: u32 = 16;
-/// How long an attempt may take.
+/// Timeout per attempt.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// The longest pause before a second attempt, in milliseconds.
 const PAUSE_MS_MAX: u64 = 50;
-/// One operation in so many makes connections of its own, because a router may answer old ones and take none. As a prime
-/// number it comes to all routers and kinds.
+/// Every n-th operation uses new connections, since a router may serve existing ones but accept none. Prime, to cover
+/// all routers and kinds.
 const NEW_EVERY: u64 = 11;
-/// One in so many is followed on its way, so that there is always something to look at.
+/// Every n-th operation is traced, so that traces are always available.
 const FOLLOWED_EVERY: u64 = 61;
-/// So long after everything was prepared, a refusal is a fault of the router, and not of somebody who has changed users.
+/// For this long after setup, a rejection is blamed on the router, not on a change to the user.
 const FRESH: Duration = Duration::from_secs(60);
-/// How often the thread shows that it moves on.
+/// Interval of the thread's liveness signal.
 const BEAT_EVERY: Duration = Duration::from_secs(5);
-/// Pause between two looks where the names of routers lead.
+/// DNS refresh interval for routers.
 const ROUTERS_EVERY: Duration = Duration::from_secs(60);
-/// Pause between two looks for windows that are over.
+/// Poll interval for completed availability windows.
 const TELL_EVERY: Duration = Duration::from_secs(10);
-/// How long each thing that is done at the end may take.
+/// Timeout of each shutdown step.
 const ENDED_WITHIN: Duration = Duration::from_secs(3);
 
-/// What a canary is made of.
+/// A canary's components.
 pub struct Canary {
-    /// The configuration that is in force.
+    /// The current configuration.
     pub settings: watch::Receiver<CanaryConfig>,
-    /// Who tells of windows. The name is that of the canary.
+    /// The identity under which windows are reported; has the canary's name.
     pub teller: Teller,
-    /// Opens the secret of the canary's user; nothing if routers verify no signatures.
+    /// Decrypts the canary user's secret; `None` if routers do not verify signatures.
     pub sealing: Option<SealingKey>,
-    /// Its identity towards the nodes.
+    /// The TLS identity for connections to nodes.
     pub tls: ClientTls,
     /// The routers, and how requests are signed.
     pub routers: Routers,
-    /// Windows that the cluster could not be told of.
+    /// Windows not yet reported to the cluster.
     pub untold: Untold,
-    /// What others may know.
+    /// Status shared with other threads.
     pub seen: Arc<Mutex<Seen>>,
-    /// Shows that the thread moves on.
+    /// The thread's liveness signal.
     pub pulse: Arc<Pulse>,
-    /// The rest begins empty.
+    /// Runtime state, initially empty.
     pub state: State,
 }
 
-/// What a canary knows after a while.
+/// A canary's runtime state.
 pub struct State {
-    /// The native client, once the cluster has answered.
+    /// The native client, once connected.
     pub client: RefCell<Option<Client>>,
     /// Its counters.
     pub numbers: RefCell<Numbers>,
     notes: RefCell<Notes>,
     windows: Mutex<Windows>,
-    /// When everything was prepared last; nothing if it has to be again.
+    /// When setup last completed; `None` if it must be repeated.
     fresh: Cell<Option<Instant>>,
     unprepared: Notify,
-    /// Whether it speaks for the cluster.
+    /// Whether this canary reports cluster-wide alarms.
     pub is_on_duty: Cell<bool>,
-    /// What the cluster is to be told besides.
+    /// Events to report to the cluster.
     pub events: Events,
-    /// The alarms that it has told.
+    /// Reported alarms.
     pub calls: RefCell<Calls>,
-    /// What the webhook is to be told.
+    /// The webhook queue.
     pub outbox: Outbox,
 }
 
 impl State {
-    /// That of a canary with this name.
+    /// The initial state of the named canary.
     pub fn new(name: &str) -> State {
         State {
             client: RefCell::default(),
             numbers: RefCell::new(Numbers::new()),
-            // Milliseconds pass faster than one canary writes.
+            // A canary writes less than once per millisecond, so this exceeds all earlier values.
             notes: RefCell::new(Notes::new(name, now_s() * 1000, Instant::now())),
             windows: Mutex::default(),
             fresh: Cell::new(None),
@@ -109,9 +109,9 @@ impl State {
 }
 
 impl Canary {
-    /// Works until it is told to stop.
+    /// Runs until `stopped` completes.
     pub async fn run(self: Rc<Self>, stopped: impl Future) {
-        // What is asked before any router is known would count as lost.
+        // Probes sent before any router is resolved would count as failed.
         let _ = timeout(PATIENCE, self.routers.look()).await;
         let work = async {
             tokio::join!(
@@ -131,17 +131,17 @@ impl Canary {
         self.end().await;
     }
 
-    /// What it is called.
+    /// The canary's name.
     pub fn name(&self) -> &str {
         &self.teller.name
     }
 
-    /// The client, if the cluster has answered once.
+    /// The client, once connected.
     pub fn client(&self) -> Option<Client> {
         self.state.client.borrow().clone()
     }
 
-    /// What others may know of it.
+    /// The shared status.
     pub fn seen(&self) -> MutexGuard<'_, Seen> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -153,7 +153,7 @@ impl Canary {
         }
     }
 
-    /// Prepares what operations need, and does so again after a failure, or if routers refuse them.
+    /// Runs setup, and repeats it after a failure or when routers reject probes.
     async fn keep_prepared(&self) {
         loop {
             let reason = self.prepare().await.err();
@@ -171,7 +171,7 @@ impl Canary {
         }
     }
 
-    /// Asks, evenly, whatever answers take.
+    /// Sends probes at a fixed rate, regardless of latency.
     async fn probe(self: &Rc<Self>) {
         let (mut under_way, mut next) = (JoinSet::new(), tokio::time::Instant::now());
         for number in 0.. {
@@ -188,7 +188,7 @@ impl Canary {
         }
     }
 
-    /// Carries out the operation with this number.
+    /// Executes the probe with this sequence number.
     async fn operate(self: Rc<Self>, number: u64) {
         let mut routers = self.routers.known();
         let kind = Kind::of(number, routers.len());
@@ -213,7 +213,7 @@ impl Canary {
         self.note(&question, outcome, &attempts, began.elapsed());
     }
 
-    /// Takes note of what became of an operation.
+    /// Records an operation's outcome.
     fn note(&self, question: &Question, outcome: Outcome, attempts: &[Attempt], took: Duration) {
         let (now, way) = (Instant::now(), question.kind.way());
         let mut noticed = Noticed { attempts: attempts.len() as u64, slowest: took, ..Noticed::default() };
@@ -260,10 +260,10 @@ impl Canary {
         self.count(way, word, tally, took);
     }
 
-    /// Whether a refusal is nobody's fault, because somebody has changed what was prepared. Then it is prepared again.
+    /// Whether a changed setup excuses a rejection, in which case setup is repeated.
     fn is_excused(&self, now: Instant, took: Duration) -> bool {
         match self.state.fresh.get().map(|since| now.saturating_duration_since(since)) {
-            // It was asked before.
+            // The request predates the last setup.
             Some(ago) if ago < took => true,
             Some(ago) if ago < FRESH => false,
             _ => {
@@ -274,7 +274,7 @@ impl Canary {
         }
     }
 
-    /// An operation was lost before it could be asked.
+    /// Records an operation that failed before it was sent.
     fn lost(&self, kind: Kind, fault: String) {
         let noticed = Noticed { asked: 1, lost: 1, last_fault: Some(fault), ..Noticed::default() };
         self.seen().recent.add(Instant::now(), &noticed);
@@ -291,18 +291,18 @@ impl Canary {
         window.latency[way][bucket(took.as_micros() as u64)] += tally.done;
     }
 
-    /// Tells of the windows that are over at this moment, in seconds since 1970.
+    /// Reports the windows completed by `now_s` (Unix seconds).
     async fn tell(&self, now_s: u64) {
         let told = self.untold.tell(self.client().as_ref(), &self.state.windows, &self.teller, now_s).await;
         match told {
             Ok(()) => {}
-            // Somebody has deleted it, so it is made again.
+            // The table was deleted, so recreate it.
             Err(Error::TableNotFound { .. }) => self.state.unprepared.notify_one(),
             Err(error) => tracing::debug!("cannot record availability yet: {error}"),
         }
     }
 
-    /// Tells what is left, and that this canary is not missing.
+    /// Sends the remaining reports and deregisters this canary.
     async fn end(&self) {
         if timeout(ENDED_WITHIN, self.tell(u64::MAX)).await.is_err() {
             self.untold.write(&self.state.windows, &self.teller, u64::MAX);
@@ -316,7 +316,7 @@ impl Canary {
     }
 }
 
-/// Does something again and again, with a pause before each time.
+/// Runs `act` repeatedly, pausing before each run.
 async fn again(pause: Duration, mut act: impl AsyncFnMut()) {
     loop {
         sleep(pause).await;

@@ -1,18 +1,19 @@
-//! What the cluster says of itself, as metrics that alarms look at. Every canary hears the same.
+//! Cluster state as metrics for alarms. All canaries see the same values.
 
 use crate::metric_table::{SILENT, WITHOUT_QUORUM};
 use crate::scraped::Samples;
 use evenkeel_client::{ClusterState, MetadataReport};
 use evenkeel_model::NodeLife;
 
-/// Whether these samples come from here, and not from somebody's admin endpoint.
+/// Whether a metric comes from this module rather than an admin endpoint.
 pub fn tells(metric: &str) -> bool {
     metric.starts_with("evenkeel_cluster_") || metric.starts_with("evenkeel_canary_") || metric == WHOLE
 }
 
 const WHOLE: &str = "evenkeel_metadata_whole";
 
-/// What the cluster says; nothing if it does not answer. `silent` is how many canaries are missing, if that is known.
+/// Converts cluster state to samples. `state` is `None` if the cluster is unreachable; `silent` is the number of
+/// missing canaries, if known.
 pub fn samples(state: Option<&ClusterState>, servers: &[MetadataReport], silent: Option<usize>) -> Samples {
     let mut samples = Samples::default();
     let whole =
@@ -22,7 +23,7 @@ pub fn samples(state: Option<&ClusterState>, servers: &[MetadataReport], silent:
         samples.add(SILENT.name, &[], silent as f64);
     }
     let Some(state) = state else {
-        // As if nobody led the catalogue.
+        // As if the catalogue had no leader.
         samples.add("evenkeel_cluster_nodes", &[], 0.0);
         return samples;
     };
@@ -40,7 +41,7 @@ pub fn samples(state: Option<&ClusterState>, servers: &[MetadataReport], silent:
         let is_up = match node.life {
             NodeLife::Up | NodeLife::Suspect => 1.0,
             NodeLife::Down => 0.0,
-            // These may be off.
+            // These nodes are allowed to be down.
             NodeLife::Joining | NodeLife::Draining | NodeLife::Gone => continue,
         };
         let instance = format!("node {} on {}", node.address.id, node.address.host);

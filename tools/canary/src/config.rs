@@ -12,18 +12,18 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Requests a second that a canary may send. One that sends more is no canary but a load.
+/// Maximum probes per second. More would be a load test.
 const PER_SECOND_MAX: u32 = 100;
-/// From one request to the next, unless more are asked for. Five canaries then ask a cluster once a second.
+/// Default probe interval; five canaries then send one request per second.
 const USUAL_PAUSE: Duration = Duration::from_secs(5);
-/// Characters of a canary's name, which stands in keys of items.
+/// Maximum length of a canary's name, which is part of item keys.
 const NAME_CHARACTERS_MAX: usize = 200;
 
-/// The whole configuration of a canary.
+/// A canary's configuration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CanaryConfig {
-    /// How the log of the process is written.
+    /// The log format.
     #[serde(default)]
     pub log: LogFormat,
     /// This canary.
@@ -31,7 +31,7 @@ pub struct CanaryConfig {
     /// The alarms that it evaluates.
     #[serde(default)]
     pub alarms: AlarmsSection,
-    /// Where operators may look, if anywhere. The process that runs the canary serves it.
+    /// The optional admin endpoint, served by the host process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin: Option<AdminSection>,
     /// The cluster that it watches.
@@ -39,26 +39,26 @@ pub struct CanaryConfig {
     /// How it gets an access key.
     #[serde(default)]
     pub authentication: AuthenticationSection,
-    /// Its identity towards the nodes.
+    /// The TLS identity for connections to nodes.
     pub tls: TlsSection,
 }
 
-/// This canary.
+/// The canary's own settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CanarySection {
-    /// What it is called; by default the name of this machine.
+    /// The canary's name. Default: the host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// URLs of the API. Each name stands for all addresses that it leads to, so a name of all routers is enough.
+    /// API URLs. Every address that a name resolves to is probed, so one name for all routers suffices.
     pub endpoints: Vec<String>,
-    /// Authorities that the API's certificate must come from; by default `tls.ca`.
+    /// CAs for the API's certificate. Default: `tls.ca`.
     #[serde(default, skip_serializing_if = "Option::is_none", alias = "ca")]
     pub authorities: Option<PathBuf>,
-    /// Requests a second, for all routers together; without it there is one in five seconds.
+    /// Requests per second across all routers. Default: one every five seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per_second: Option<u32>,
-    /// Where windows wait that the cluster could not be told of; without it they wait in memory.
+    /// Spool file for unreported windows. Default: memory only.
     #[serde(default, skip_serializing_if = "Option::is_none", alias = "spool_file")]
     pub untold: Option<PathBuf>,
 }
@@ -69,16 +69,16 @@ pub struct CanarySection {
 pub struct AlarmsSection {
     /// Admin endpoints of this machine's processes, `host:port`.
     pub watch: Vec<String>,
-    /// A file with `name:pass`, if they ask for it.
+    /// A file with `name:pass`, if the endpoints require authentication.
     #[serde(skip_serializing_if = "Option::is_none", alias = "password_file")]
     pub pass_file: Option<PathBuf>,
-    /// Where alarms are sent; without it they are only counted and noted.
+    /// The webhook URL. If unset, alarms are only counted and recorded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub webhook: Option<String>,
-    /// A file with what stands behind `Authorization: Bearer`.
+    /// A file with the webhook's bearer token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub webhook_token_file: Option<PathBuf>,
-    /// Where the manual is: alarms name its pages. Without it they name them by their paths in the documentation.
+    /// Base URL of the manual, for links in alarms. Default: paths within the documentation.
     #[serde(skip_serializing_if = "Option::is_none", alias = "docs_url")]
     pub manual: Option<String>,
 }
@@ -87,10 +87,10 @@ pub struct AlarmsSection {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterSection {
-    /// 32 hexadecimal digits; without it any cluster will do.
+    /// 32 hexadecimal digits. Default: accept any cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// `host:port` of shards of nodes; one that answers is enough.
+    /// Shard addresses as `host:port`; one reachable seed suffices.
     pub seeds: Vec<String>,
     /// The availability zone of the canary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -101,7 +101,7 @@ pub struct ClusterSection {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuthenticationSection {
-    /// The file with the key that seals the secrets of users; none if the routers verify no signatures.
+    /// The key file that encrypts users' secrets; `None` if routers do not verify signatures.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
 }
@@ -114,8 +114,7 @@ impl CanarySection {
 }
 
 impl CanaryConfig {
-    /// Reads a file with values that count more than its own, makes its paths absolute by the file's directory, and
-    /// checks it.
+    /// Loads a file, applies overrides, resolves paths against the file's directory, and validates the result.
     ///
     /// # Errors
     /// See [`ConfigError`].
@@ -133,7 +132,7 @@ impl CanaryConfig {
         Ok(config)
     }
 
-    /// For a canary inside another program: by the file of a native client, without an admin endpoint and alarms.
+    /// Configures an embedded canary from a client file, without admin endpoint or alarms.
     pub fn inside(client: &ClientFile, name: &str, endpoints: Vec<String>, per_second: u32) -> CanaryConfig {
         let ClientFile { seeds, cluster, key_file, tls, .. } = client.clone();
         let (name, per_second) = (Some(name.to_owned()), Some(per_second));
@@ -191,7 +190,7 @@ impl CanaryConfig {
         endpoints.iter().map(read).collect()
     }
 
-    /// The cluster's id; nothing if any cluster will do.
+    /// The cluster's id; `None` accepts any cluster.
     ///
     /// # Errors
     /// If it is not 32 hexadecimal digits.
@@ -199,10 +198,10 @@ impl CanaryConfig {
         self.cluster.id.as_deref().map(cluster_id).transpose()
     }
 
-    /// Takes those new values that count at once; says what they are, and what needs a restart.
+    /// Applies the reloadable settings. Returns what changed and what needs a restart.
     ///
     /// # Errors
-    /// A value that cannot be compared, such as a path that is not UTF-8. Then nothing is taken.
+    /// If a value cannot be compared, such as a non-UTF-8 path. Nothing is applied then.
     pub fn take_over(&mut self, new: &CanaryConfig) -> Result<Changes, ConfigError> {
         let mut now = self.clone();
         now.canary.per_second = new.canary.per_second;

@@ -1,36 +1,36 @@
-//! Which canary speaks for the cluster, so that one of them calls somebody and not all.
+//! Selects the one canary that reports cluster-wide alarms, to avoid duplicates.
 
 use serde::{Deserialize, Serialize};
 
-/// A canary is there while its heartbeat is younger than this, in seconds.
+/// A canary is live while its heartbeat is younger than this, in seconds.
 const ALIVE_S: u64 = 60;
 
-/// What a canary writes every 30 seconds: an item of the table of canaries.
+/// The item that a canary writes to the canary table every 30 seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// The partition key that all heartbeats have.
     pub place: String,
-    /// What the canary is called.
+    /// The canary's name.
     pub name: String,
     /// When it was written, in seconds since 1970.
     pub at_s: u64,
     /// The zone of the canary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// Whether it sends alarms to somebody.
+    /// Whether it has a webhook.
     #[serde(default)]
     pub has_webhook: bool,
 }
 
 impl Heartbeat {
-    /// Whether the canary is there.
+    /// Whether the canary is live.
     pub fn is_young(&self, now_s: u64) -> bool {
         now_s.saturating_sub(self.at_s) < ALIVE_S
     }
 }
 
-/// Whether this canary speaks for the cluster: it is the first by name of those that are there and can call somebody, or
-/// of all that are there if none can. Where none is there, everybody speaks.
+/// Whether this canary is on duty: the first live one by name, preferring those with a webhook. If none is live, all
+/// are on duty.
 pub fn is_on_duty(own: &str, heartbeats: &[Heartbeat], now_s: u64) -> bool {
     let young = heartbeats.iter().filter(|heartbeat| heartbeat.is_young(now_s));
     let first = young.min_by_key(|heartbeat| (!heartbeat.has_webhook, &heartbeat.name));

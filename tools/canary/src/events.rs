@@ -1,4 +1,4 @@
-//! What has happened to the cluster, told to it as soon as it answers: nodes that were down, and alarms.
+//! Node outage and alarm events, stored in the cluster as soon as it is reachable.
 
 use evenkeel_availability::{DAYS_KEPT, EventKind, EventRow};
 use evenkeel_client::{Client, ClusterState, Error, NodeState};
@@ -6,21 +6,21 @@ use evenkeel_model::NodeLife;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Events that wait at most; of more, the oldest are given up.
+/// Queue limit; the oldest events are dropped first.
 const WAITING_MAX: usize = 100;
-/// Canaries count back to when a node went down, and do not all come to the same second.
+/// Rounding of outage start times, which each canary computes slightly differently.
 const ROUNDED_S: u64 = 10;
 
-/// Events that are to be told, and nodes that are down.
+/// Unreported events and ongoing node outages.
 #[derive(Debug, Default)]
 pub struct Events {
     waiting: RefCell<VecDeque<EventRow>>,
-    /// Nodes whose events have no end yet, by their texts.
+    /// Open outage events, keyed by text.
     down: RefCell<BTreeMap<String, EventRow>>,
 }
 
 impl Events {
-    /// Takes an event. Its end takes the place of its beginning.
+    /// Queues an event. A closed event replaces its open version.
     pub fn put(&self, event: EventRow) {
         let mut waiting = self.waiting.borrow_mut();
         waiting.retain(|known| known.at != event.at);
@@ -30,10 +30,10 @@ impl Events {
         waiting.push_back(event);
     }
 
-    /// Tells what waits, the oldest first.
+    /// Writes queued events, oldest first.
     ///
     /// # Errors
-    /// Those of writes. What was not told stays.
+    /// If a write fails. Unwritten events stay queued.
     pub async fn tell(&self, client: &Client) -> Result<(), Error> {
         loop {
             let next = self.waiting.borrow().front().cloned();
@@ -43,11 +43,11 @@ impl Events {
         }
     }
 
-    /// Takes over what somebody else has begun to tell of nodes, and ends the alarms of an earlier life of this canary.
-    /// Alarms that still last are told anew.
+    /// Adopts other canaries' open node events, and closes the alarms of this canary's previous incarnation. Alarms
+    /// still firing are reported again.
     ///
     /// # Errors
-    /// Those of reads.
+    /// If a read fails.
     pub async fn take_over(
         &self,
         client: &Client,
@@ -72,10 +72,10 @@ impl Events {
         Ok(())
     }
 
-    /// Ends the alarms of a canary that is gone for good, as of when it was heard of last. Nobody else would.
+    /// Closes the orphaned alarms of a removed canary, as of its last heartbeat.
     ///
     /// # Errors
-    /// Those of reads.
+    /// If a read fails.
     pub async fn end_alarms_of(&self, client: &Client, heard_s: u64, own: &str) -> Result<(), Error> {
         let mut found = client.going_on(heard_s, DAYS_KEPT).await?;
         found.retain(|event| event.kind == EventKind::Alarm && event.text.ends_with(own));
@@ -85,8 +85,8 @@ impl Events {
         Ok(())
     }
 
-    /// Notes which nodes are down, if this canary speaks for the cluster, and which are not any more. Whoever has told that a
-    /// node went down also tells that it is back: in an outage each canary may have spoken.
+    /// Opens events for down nodes if on duty, and closes those of recovered nodes. The canary that opens an event
+    /// closes it, since any may be on duty during an outage.
     pub fn look_at_nodes(&self, state: &ClusterState, now_s: u64, is_on_duty: bool) {
         let mut down = self.down.borrow_mut();
         let is_down = |node: &&NodeState| node.life == NodeLife::Down;

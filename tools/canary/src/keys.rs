@@ -2,7 +2,7 @@
 
 use evenkeel_process::keys::{ADMIN, Key, LOG, Section, Takes};
 
-/// All of them.
+/// All keys.
 pub const KEYS: &[Section] = &[
     Section { name: "", is_list: false, text: "", keys: &[LOG] },
     Section { name: "canary", is_list: false, text: "The canary's probe requests.", keys: CANARY },
@@ -151,7 +151,7 @@ mod tests {
     use evenkeel_process::keys::{Without, differences};
     use evenkeel_process::{at, documented};
 
-    /// A file with nothing that may be left out.
+    /// A file with only the required keys.
     const LEAST: &str = r#"
         canary = { endpoints = ["http://db1:8000"] }
         cluster = { seeds = ["db1:7101"] }

@@ -1,11 +1,11 @@
-//! Canaries: processes that ask a cluster as applications do, all the time, and tell when applications would notice
-//! something. And the alarms as data, with what evaluates them.
+//! Canaries, which probe a cluster continuously as applications would and report visible failures; and the alarm
+//! definitions and evaluator.
 //!
-//! - [`start`] runs a canary in a thread. `canary` is all that it does side by side; `probe` is what it asks and what must
-//!   come back, `attempts` how often it tries, `look` what else it looks at, and `duty` which canary speaks for all.
-//! - [`ALARMS`] are the alarms. Prometheus' rules, the page of the manual and what canaries evaluate come from there.
+//! - [`start`] runs a canary on a thread. `canary` has its tasks, `probe` its requests and checks, `attempts` the
+//!   retries, `look` the periodic monitoring, and `duty` the choice of the reporting canary.
+//! - [`ALARMS`] is the source of the Prometheus rules, the manual page and the canaries' own evaluation.
 //!
-//! This crate knows nothing of machines and of faults that somebody plans.
+//! This crate is independent of host management and fault injection.
 
 mod alarms;
 mod attempts;

@@ -1,4 +1,4 @@
-//! What a canary looks at every 30 seconds: the other canaries, the cluster, and this machine. Then it tells of alarms.
+//! Polls the other canaries, the cluster and this machine every 30 seconds, then reports alarms.
 
 use crate::alarms::{ALARMS, Alert, Call, Evaluator, Lasting, PAUSE, Sender};
 use crate::canary::Canary;
@@ -17,43 +17,43 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 /// The partition key of all heartbeats.
 pub const HEARTBEATS: &str = "canaries";
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// How long the cluster may take for one answer.
+/// Timeout of a request to the cluster.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
-/// Pause between two looks for days that are kept for long enough.
+/// Interval between deletions of expired days.
 const TIDY_EVERY: Duration = Duration::from_secs(600);
-/// A fault of this time ago may be the cause of an alarm.
+/// A failure this recent may be the cause of an alarm.
 const CAUSE_WITHIN: Duration = Duration::from_secs(300);
 
-/// What is known from one look to the next.
+/// State kept between polls.
 struct Looks {
     evaluator: Evaluator,
     watched: Watched,
-    /// Whether this canary knows what was told before it began.
+    /// Whether events from before startup have been loaded.
     is_informed: bool,
     was_on_duty: bool,
 }
 
-/// What the cluster says at one look.
+/// The cluster's responses in one poll.
 #[derive(Default)]
 struct Said {
-    /// Nothing if it does not answer.
+    /// `None` if the cluster is unreachable.
     state: Option<ClusterState>,
     servers: Vec<MetadataReport>,
     heartbeats: Option<Vec<Heartbeat>>,
 }
 
-/// Whether anybody hears of the alarms of a canary. One that nobody hears leaves it to others to speak for the cluster.
+/// Whether this canary's alarms have a consumer. If not, it leaves cluster-wide alarms to others.
 fn is_heard(settings: &CanaryConfig) -> bool {
     settings.admin.is_some() || settings.alarms.webhook.is_some()
 }
 
-/// Whether a canary tells of an alarm: if it is about the cluster, only on duty.
+/// Whether this canary reports an alarm. Cluster-wide alarms require being on duty.
 fn is_told(lasting: &Lasting, is_heard: bool, is_on_duty: bool) -> bool {
     is_on_duty || is_heard && !lasting.is_shared
 }
 
 impl Canary {
-    /// Looks again and again, and sends what is to be told.
+    /// Runs the poll loop and delivers notifications.
     pub async fn look_on(&self) {
         let mut looks = Looks {
             evaluator: Evaluator::new(ALARMS),
@@ -73,8 +73,7 @@ impl Canary {
         tokio::join!(looking, self.state.outbox.deliver(settings, PAUSE, &self.state.numbers));
     }
 
-    /// Ends the alarms that this canary has told, because nobody else would. Those that go on are told again by whoever sees
-    /// them next.
+    /// Resolves this canary's alarms, which no other would. The next canary to see one still firing reports it again.
     pub async fn end_alarms(&self) {
         let settings = self.settings.borrow().clone();
         let ended = self.state.calls.borrow_mut().due(now_s(), &[], |_| false);
@@ -83,7 +82,7 @@ impl Canary {
         self.state.outbox.send_waiting(settings, PAUSE, &self.state.numbers).await;
     }
 
-    /// Deletes days that are kept for long enough, as long as this canary speaks for the cluster.
+    /// Deletes expired days while this canary is on duty.
     pub async fn tidy(&self) {
         let mut tidied = 0;
         loop {
@@ -99,7 +98,7 @@ impl Canary {
         }
     }
 
-    /// What this canary tells the others, if anybody hears it.
+    /// This canary's heartbeat, if its alarms have a consumer.
     fn heartbeat(&self, settings: &CanaryConfig, now_s: u64) -> Option<Heartbeat> {
         is_heard(settings).then(|| Heartbeat {
             place: HEARTBEATS.to_owned(),
@@ -110,7 +109,7 @@ impl Canary {
         })
     }
 
-    /// Where alarms are seen from: whoever is cut off sees other things than the rest.
+    /// The vantage point of alarms, which matters in a network partition.
     fn place(&self) -> String {
         let zone = self.teller.zone.as_ref().map_or_else(String::new, |zone| format!(", zone {zone}"));
         format!("{}{zone}", self.name())
@@ -118,14 +117,14 @@ impl Canary {
 }
 
 async fn forget(client: &Client, today: u64) -> Result<(), Error> {
-    // As many again, for times without canaries.
+    // Go back another retention period, in case no canary was running.
     for day in today.saturating_sub(2 * DAYS_KEPT)..today.saturating_sub(DAYS_KEPT) {
         client.forget_day(day).await?;
     }
     Ok(())
 }
 
-/// Writes a heartbeat, and reads those of all.
+/// Writes this canary's heartbeat and reads all heartbeats.
 async fn heartbeats(client: &Client, own: Option<Heartbeat>) -> Result<Vec<Heartbeat>, Error> {
     let items = client.items(CANARY_TABLE);
     if let Some(own) = own {
@@ -135,7 +134,7 @@ async fn heartbeats(client: &Client, own: Option<Heartbeat>) -> Result<Vec<Heart
     Ok(rows.iter().filter_map(|row| row.to().ok()).collect())
 }
 
-/// Asks everything at the same time, because in an outage each question takes as long as it may.
+/// Sends all requests concurrently, because in an outage each runs to its timeout.
 async fn ask(client: &Client, own: Option<Heartbeat>) -> Said {
     let (heartbeats, state, servers) = tokio::join!(
         heartbeats(client, own),
@@ -194,7 +193,7 @@ impl Looks {
         }
     }
 
-    /// Tells the cluster what has happened to it.
+    /// Records events in the cluster.
     async fn note(
         &mut self,
         canary: &Canary,
@@ -223,19 +222,19 @@ impl Looks {
     }
 }
 
-/// How events name the canary that has told them.
+/// The text that identifies the reporting canary in events.
 fn seen_from(name: &str) -> String {
     format!("(seen from {name})")
 }
 
-/// The text of an event. If an alarm is about a table with a long name, its end is left out, and not who has told it: by that
-/// the event is found when it has to end.
+/// An event's text. A long alarm text is truncated, but never the reporter, by which the event is later found and
+/// closed.
 fn noted(alarm: &str, seen_from: &str) -> String {
     let room = CHARACTERS_MAX.saturating_sub(seen_from.chars().count() + 1);
     format!("{} {seen_from}", alarm.chars().take(room).collect::<String>())
 }
 
-/// Tells of an alarm: in the log, to the cluster, and to whoever wants to hear of it.
+/// Reports an alarm to the log, the cluster and the webhook.
 fn tell(canary: &Canary, settings: &CanaryConfig, call: &Call, cause: Option<&str>) {
     let (name, summary) = (call.lasting.alarm.name, call.summary());
     match call.until_s {
@@ -258,8 +257,8 @@ fn tell(canary: &Canary, settings: &CanaryConfig, call: &Call, cause: Option<&st
     }
 }
 
-/// What may be the reason of alarms. What colleagues do comes first, so that nobody hunts a fault that was planted. `silent`
-/// says why processes show no metrics.
+/// The probable cause of alarms. Operator actions come first, so that injected faults are not investigated. `silent`
+/// holds the scrape errors.
 async fn cause(
     canary: &Canary,
     client: Option<&Client>,
@@ -283,8 +282,8 @@ async fn cause(
     (!known.is_empty()).then(|| known.join("; "))
 }
 
-/// Which tables lack copies, and the partition that is worst off. Nobody who is called waits for long until the catalogue has
-/// told their names.
+/// Describes under-replicated tables and the worst partition. Name lookups have a short timeout, to avoid delaying the
+/// alarm.
 async fn lacking(client: Option<&Client>, endangered: &[EndangeredPartition]) -> Option<String> {
     let EndangeredPartition { partition, copies, voters, .. } = endangered.first()?;
     let mut told = format!("partition {partition} has {copies} in-sync replicas and {voters} voters");
@@ -315,7 +314,7 @@ mod tests {
 
     const NAMES: [&str; 3] = ["db1", "db2", "db3"];
 
-    /// Which alarms each of three canaries tells after a minute and a half, if the cluster says this, and db3 sees that.
+    /// The alarms that each of three canaries reports after 90 seconds, given the cluster state and db3's metrics.
     fn told(state: Option<&ClusterState>, at_db3: &str) -> Vec<Vec<&'static str>> {
         let began_s = 1_800_000_000;
         let heartbeat = |name: &str, at_s| {

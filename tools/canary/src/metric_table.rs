@@ -1,10 +1,10 @@
-//! Every metric of a canary: its name and what it says.
+//! Names and help texts of the canary's metrics.
 //!
-//! The help texts are those of `docs/metrics.md`; a test compares them.
+//! A test compares the help texts with `docs/metrics.md`.
 
 use evenkeel_process::Metric;
 
-/// Operations by way and outcome.
+/// Reads and writes by outcome.
 pub const REQUESTS: Metric = Metric::counter(
     "evenkeel_canary_requests_total",
     "Canary operations, by the labels way (read or write) and outcome: done, lost (three attempts failed) \
@@ -15,7 +15,7 @@ pub const ATTEMPTS: Metric = Metric::counter(
     "evenkeel_canary_attempts_total",
     "Canary attempts, by router and outcome (done or failed). A failed attempt is retried on the next router.",
 );
-/// Answers that are wrong.
+/// Incorrect responses.
 pub const WRONG_ANSWERS: Metric = Metric::counter(
     "evenkeel_canary_wrong_answers_total",
     "Responses that failed the canary's correctness checks.",
@@ -34,15 +34,15 @@ pub const LATENCY_COUNT: Metric =
 /// Canaries that are missing.
 pub const SILENT: Metric =
     Metric::gauge("evenkeel_canary_silent", "Canaries whose heartbeat is older than a minute.");
-/// Partitions that take no writes.
+/// Partitions without a write quorum.
 pub const WITHOUT_QUORUM: Metric = Metric::gauge(
     "evenkeel_canary_partitions_without_quorum",
     "Partitions that cannot accept writes for lack of a quorum, capped at ten.",
 );
-/// Alarms that last.
+/// Firing alarms.
 pub const ALARM_LASTS: Metric =
     Metric::gauge("evenkeel_canary_alarms", "1 while an alarm is firing, by name.");
-/// Alarms that the webhook has not taken.
+/// Alarms not delivered to the webhook.
 pub const ALARMS_LOST: Metric = Metric::counter(
     "evenkeel_canary_alarms_lost_total",
     "Alarm notifications, including repeats and resolutions, dropped after a permanent webhook error or an \

@@ -1,36 +1,36 @@
-//! What a canary has noticed of late.
+//! A canary's recent probe results.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How far back it is known.
+/// The retention period.
 const KEPT: Duration = Duration::from_secs(600);
 const SECOND: Duration = Duration::from_secs(1);
-/// A canary is well if it has got an answer within this time.
+/// A canary is healthy if it got a response within this time.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(15);
 
-/// What a canary has noticed.
+/// Probe statistics.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Noticed {
-    /// Operations that have ended.
+    /// Completed operations.
     pub asked: u64,
     /// Attempts for them.
     pub attempts: u64,
     /// Operations whose three attempts all failed: what an application would have noticed.
     pub lost: u64,
-    /// Answers that no correct store gives.
+    /// Responses that no correct store returns.
     pub wrong: u64,
-    /// The longest that one has taken, its retries included.
+    /// Maximum latency, including retries.
     pub slowest: Duration,
     /// Attempts that failed, by router.
     pub failed_at: Vec<(SocketAddr, u64)>,
-    /// What went wrong last, with the router that said it.
+    /// The last error and its router.
     pub last_fault: Option<String>,
 }
 
 impl Noticed {
-    /// Adds what came later.
+    /// Merges later statistics.
     pub(crate) fn add(&mut self, later: &Noticed) {
         self.asked += later.asked;
         self.attempts += later.attempts;
@@ -49,12 +49,12 @@ impl Noticed {
     }
 }
 
-/// The same, second by second.
+/// Probe statistics per second.
 #[derive(Debug, Default)]
 pub struct Recent(VecDeque<(Instant, Noticed)>);
 
 impl Recent {
-    /// Adds what was noticed at this moment.
+    /// Records results at `now`.
     pub fn add(&mut self, now: Instant, noticed: &Noticed) {
         while self.0.front().is_some_and(|(began, _)| now.saturating_duration_since(*began) > KEPT) {
             self.0.pop_front();
@@ -67,7 +67,7 @@ impl Recent {
         }
     }
 
-    /// What was noticed for so long up to this moment.
+    /// Totals over the period `last` before `now`.
     pub fn last(&self, now: Instant, last: Duration) -> Noticed {
         let mut all = Noticed::default();
         let seconds = self.0.iter().filter(|(began, _)| now.saturating_duration_since(*began) <= last);
@@ -76,17 +76,17 @@ impl Recent {
     }
 }
 
-/// What others may know of a canary while it works.
+/// A running canary's shared status.
 #[derive(Debug)]
 pub struct Seen {
-    /// What it has noticed of late.
+    /// Recent probe results.
     pub recent: Recent,
-    /// Why it cannot ask as it should; nothing once everything is prepared.
+    /// The setup error; `None` once setup is complete.
     pub unprepared: Option<String>,
 }
 
 impl Seen {
-    /// Whether the canary gets answers.
+    /// Checks that the canary gets responses.
     ///
     /// # Errors
     /// Why it gets none.

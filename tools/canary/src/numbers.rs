@@ -1,4 +1,4 @@
-//! What a canary counts: metrics of its process, which its own alarms look at, too.
+//! A canary's counters, exported as metrics and used by its own alarms.
 
 use crate::metric_table::{
     ALARMS_LOST, ATTEMPTS, LATENCY_BUCKET, LATENCY_COUNT, LATENCY_SUM, REQUESTS, WRONG_ANSWERS,
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Series that are counted at most. Only routers that come and go with new addresses make more and more.
+/// Series limit. Only churn in router addresses makes the count grow.
 const SERIES_MAX: usize = 1000;
 
 /// Names and values of labels.
@@ -22,7 +22,7 @@ type Labels = Vec<(&'static str, String)>;
 pub struct Numbers(BTreeMap<(&'static str, Labels), u64>);
 
 impl Numbers {
-    /// All series that are known before anything happens, so that the first failure is a rise.
+    /// Initializes all known series to 0, so that the first failure is an increase.
     pub fn new() -> Numbers {
         let mut numbers = Numbers::default();
         for way in ["read", "write"] {
@@ -49,12 +49,12 @@ impl Numbers {
         self.add(REQUESTS, labels, count);
     }
 
-    /// An operation has ended so: done, lost or throttled.
+    /// Counts an operation's outcome: done, lost or throttled.
     pub fn ended(&mut self, way: usize, outcome: &str) {
         self.operation(if way == READS { "read" } else { "write" }, outcome, 1);
     }
 
-    /// An operation has taken so long.
+    /// Records a latency.
     pub fn took(&mut self, took: Duration) {
         let took_us = took.as_micros() as u64;
         let bounds = BUCKETS_US.iter().map(u64::to_string).chain(["+Inf".to_owned()]);
@@ -65,7 +65,7 @@ impl Numbers {
         self.add(LATENCY_COUNT, Vec::new(), 1);
     }
 
-    /// An attempt at a router has ended.
+    /// Counts an attempt at a router.
     pub fn tried(&mut self, router: SocketAddr, is_done: bool) {
         for (outcome, count) in [("done", u64::from(is_done)), ("failed", u64::from(!is_done))] {
             let labels = vec![("router", router.to_string()), ("outcome", outcome.to_owned())];
@@ -73,17 +73,17 @@ impl Numbers {
         }
     }
 
-    /// So many answers were wrong.
+    /// Counts incorrect responses.
     pub fn wrong(&mut self, count: u64) {
         self.add(WRONG_ANSWERS, Vec::new(), count);
     }
 
-    /// So many alarms were not taken by whoever wants to hear of them.
+    /// Counts undelivered alarms.
     pub fn alarms_lost(&mut self, count: u64) {
         self.add(ALARMS_LOST, Vec::new(), count);
     }
 
-    /// All of them, as alarms look at them.
+    /// All counters as samples for the evaluator.
     pub fn samples(&self, instance: &str) -> Samples {
         let mut samples = Samples::default();
         for ((metric, labels), count) in &self.0 {

@@ -1,4 +1,4 @@
-//! What operations need: the tables of the cluster, and an access key.
+//! Probe setup: the system tables and an access key.
 
 use crate::canary::Canary;
 use evenkeel_availability::CANARY_TABLE;
@@ -11,16 +11,16 @@ use tokio::time::timeout;
 
 /// Pause after a failure.
 pub const AGAIN_AFTER: Duration = Duration::from_secs(10);
-/// How long it may take.
+/// Setup timeout.
 const PREPARED_WITHIN: Duration = Duration::from_secs(60);
 /// The user of all canaries of a cluster.
 const USER: &str = "canary";
 
 impl Canary {
-    /// Makes what is missing. May be repeated.
+    /// Creates whatever is missing. Idempotent.
     ///
     /// # Errors
-    /// Why something is missing still, in words.
+    /// Why setup is incomplete.
     pub async fn prepare(&self) -> Result<(), String> {
         match timeout(PREPARED_WITHIN, self.prepare_all()).await {
             Ok(prepared) => prepared.map_err(|error| error.to_string()),

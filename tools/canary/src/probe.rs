@@ -1,7 +1,7 @@
-//! What a canary asks, and what must come back.
+//! Probe requests and their expected responses.
 //!
-//! It writes numbers into items of its own, each greater than the one before, and so knows what reads may find. While it
-//! uses an item, no other of its operations does.
+//! A canary writes increasing numbers to its own items, so it knows what reads may return. Each item has at most one
+//! operation in flight.
 
 use evenkeel_availability::{CANARY_TABLE, READS, WRITES};
 use serde_json::{Value, json};
@@ -9,32 +9,32 @@ use std::time::{Duration, Instant};
 
 /// Items that a canary writes in turn.
 const ITEMS: usize = 64;
-/// So long after it was given up, a write may still be made. Routers give up long before.
+/// How long an abandoned write may still take effect. Routers time out much earlier.
 const LATE: Duration = Duration::from_secs(60);
 
-/// What is asked, in turn.
+/// Probe kinds, used in rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// One item is put.
     Put,
-    /// The item that was put last is read, as it is now.
+    /// A strongly consistent read of the last item put.
     Get,
-    /// The same, as it was a moment ago.
+    /// An eventually consistent read of that item.
     GetAny,
     /// Two items are put.
     PutBatch,
-    /// Four items are read, as they are now.
+    /// A strongly consistent read of four items.
     GetBatch,
 }
 
 impl Kind {
-    /// The kind of the operation with this number, if so many routers take turns: all of them see every kind.
+    /// The kind of probe `number`, chosen so that every router sees every kind.
     pub fn of(number: u64, routers: usize) -> Kind {
         let all = [Kind::Put, Kind::Get, Kind::GetAny, Kind::PutBatch, Kind::GetBatch];
         all[(number / routers.max(1) as u64 % all.len() as u64) as usize]
     }
 
-    /// Whether it reads or writes, as the place in pairs of counts.
+    /// The index into (read, write) counter pairs.
     pub fn way(self) -> usize {
         match self {
             Kind::Put | Kind::PutBatch => WRITES,
@@ -61,7 +61,7 @@ impl Kind {
     }
 }
 
-/// An operation under way.
+/// An in-flight probe.
 #[derive(Debug)]
 pub struct Question {
     /// Its kind.
@@ -76,7 +76,7 @@ pub struct Question {
 #[derive(Debug)]
 pub struct Notes {
     name: String,
-    /// When they were begun, and the number before the first one.
+    /// The start time, and the base above which numbers are written.
     began: Instant,
     before: u64,
     items: Vec<Item>,
@@ -87,22 +87,22 @@ pub struct Notes {
 #[derive(Clone, Debug)]
 struct Item {
     is_in_use: bool,
-    /// The number that was written last, whatever became of it.
+    /// The last number written, whatever the outcome.
     last: u64,
-    /// What a read must find: a number, or no item; nothing before that is known.
+    /// The expected number, or absence of the item; `None` until known.
     holds: Option<Option<u64>>,
-    /// Numbers of writes that may still be made, and until when.
+    /// Writes with an unknown outcome, and until when they may take effect.
     unclear: Vec<(u64, Instant)>,
 }
 
 impl Notes {
-    /// Those of the canary with this name. All numbers are above `before`, which must be above those of its earlier lives.
+    /// Creates the named canary's state. All numbers exceed `before`, which must exceed those of earlier incarnations.
     pub fn new(name: &str, before: u64, now: Instant) -> Notes {
         let item = Item { is_in_use: false, last: before, holds: None, unclear: Vec::new() };
         Notes { name: name.to_owned(), began: now, before, items: vec![item; ITEMS], next: 0 }
     }
 
-    /// The next operation of a kind; nothing if too many items are in use.
+    /// The next probe of a kind; `None` if too many items are in use.
     pub fn ask(&mut self, kind: Kind) -> Option<Question> {
         let ahead = (0..ITEMS).map(|step| (self.next + step) % ITEMS);
         let back = (1..=ITEMS).map(|step| (self.next + ITEMS - step) % ITEMS);
@@ -152,10 +152,10 @@ impl Notes {
         }
     }
 
-    /// An operation was answered.
+    /// Checks and records a response.
     ///
     /// # Errors
-    /// What is wrong with the answer: no correct store gives it.
+    /// If no correct store could return it.
     pub fn answered(&mut self, question: &Question, answer: &Value, now: Instant) -> Result<(), String> {
         let mut checked = Ok(());
         for &(place, number) in &question.items {
@@ -175,7 +175,7 @@ impl Notes {
                     rows.into_iter().flatten().find(|row| row["place"]["S"] == *name).and_then(number_in)
                 }
             };
-            // A write that this canary's earlier life has begun may have come late, too.
+            // A write from the previous incarnation may also arrive late.
             let is_late = found.is_some_and(|found| {
                 item.unclear.iter().any(|(number, _)| *number == found) || is_begun && found <= self.before
             });
@@ -195,7 +195,7 @@ impl Notes {
         checked
     }
 
-    /// An operation was given up. What it would have written may still be, or has been.
+    /// Records an abandoned operation, whose writes may have taken effect or still may.
     pub fn given_up(&mut self, question: &Question, now: Instant) {
         for &(place, number) in &question.items {
             let item = &mut self.items[place];
@@ -208,7 +208,7 @@ impl Notes {
     }
 }
 
-/// Whether an answer says that a part of a batch was left undone, as clients have to ask for it again.
+/// Whether a batch response has unprocessed items that need a retry.
 pub fn is_partial(answer: &Value) -> bool {
     let is_left = |name: &str| answer[name].as_object().is_some_and(|tables| !tables.is_empty());
     is_left("UnprocessedItems") || is_left("UnprocessedKeys")
@@ -226,7 +226,7 @@ fn shown(number: Option<u64>) -> String {
 mod tests {
     use super::*;
 
-    /// What a store says that holds this number.
+    /// The response of a store that holds `number`.
     fn holding(number: u64) -> Value {
         json!({ "Item": { "number": { "N": number.to_string() } } })
     }

@@ -1,4 +1,4 @@
-//! A canary that runs, as the rest of its process sees it.
+//! The host process's handle to a running canary.
 
 use crate::canary::{Canary, State, UNDER_WAY_MAX};
 use crate::config::CanaryConfig;
@@ -22,18 +22,18 @@ use tokio::task::LocalSet;
 
 /// A running canary: one thread, which ends when this is dropped.
 pub struct CanaryHandle {
-    /// What is in force.
+    /// The current configuration.
     config: CanaryConfig,
     live: watch::Sender<CanaryConfig>,
     seen: Arc<Mutex<Seen>>,
     pulse: Arc<Pulse>,
-    /// Looks after the certificate for as long as the canary runs.
+    /// Watches the certificate while the canary runs.
     renewal: Renewal,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
 }
 
-/// What the files hold that a configuration names.
+/// Contents of the files that a configuration refers to.
 struct Files {
     pem: Pem,
     tls: ClientTls,
@@ -60,12 +60,12 @@ impl Files {
     }
 }
 
-/// Something wrong with what a key names.
+/// Attributes an error to a configuration key.
 fn at<E: Display>(key: &'static str) -> impl Fn(E) -> ConfigError {
     move |error| fault(key, error.to_string())
 }
 
-/// Whether a process can prove itself by these files today.
+/// Checks that these files form a currently valid identity.
 fn check_identity(pem: &Pem) -> Result<(), String> {
     certificate::check(&pem.ca, &pem.certificate, certificate::now_s()).map_err(|error| error.to_string())
 }
@@ -78,16 +78,16 @@ pub fn check_files(config: &CanaryConfig) -> Result<(), ConfigError> {
     check_identity(&Files::read(config)?.pem).map_err(at("tls.certificate"))
 }
 
-/// Starts a canary. A cluster that does not answer is what it is there to notice, so it starts without one.
+/// Starts a canary. The cluster need not be reachable, since detecting that is the canary's job.
 ///
 /// # Errors
-/// Only what is wrong on this machine: the configuration, files, a thread.
+/// Only local ones: configuration, files or thread creation.
 pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
     config.check()?;
     let Files { pem, tls, names, sealing, untold } = Files::read(&config)?;
     let files = config.tls.clone();
     let read = move || files.read().map_err(|error| error.to_string());
-    // The client takes up newer files by itself.
+    // The client reloads renewed files itself.
     let renewal = Renewal::start(&config.tls.certificate, pem, read, check_identity);
     let renewal = renewal.map_err(at("canary"))?;
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(at("canary"))?;
@@ -112,14 +112,14 @@ pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
     Ok(CanaryHandle { config, live, seen, pulse, renewal, stop, thread })
 }
 
-/// What the machine is called.
+/// The host name.
 fn host_name() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
     name.map_or_else(|_| "localhost".to_owned(), |name| name.trim().to_owned())
 }
 
 impl CanaryHandle {
-    /// Whether it gets answers.
+    /// Checks that the canary gets responses.
     ///
     /// # Errors
     /// Why it gets none.
@@ -127,22 +127,22 @@ impl CanaryHandle {
         self.seen().health(Instant::now())
     }
 
-    /// Whether its thread moves on.
+    /// The thread's liveness signal.
     pub fn pulse(&self) -> Arc<Pulse> {
         self.pulse.clone()
     }
 
-    /// What operators should know of its certificate.
+    /// The certificate's status for operators.
     pub fn certificate_remark(&self) -> Remark {
         self.renewal.remark()
     }
 
-    /// What it has noticed of late, up to ten minutes back.
+    /// Recent probe results, up to ten minutes back.
     pub fn noticed(&self, last: Duration) -> Noticed {
         self.seen().recent.last(Instant::now(), last)
     }
 
-    /// Takes the values that can change while it runs.
+    /// Applies the reloadable settings.
     ///
     /// # Errors
     /// As [`CanaryConfig::take_over`].
@@ -152,7 +152,7 @@ impl CanaryHandle {
         Ok(changes)
     }
 
-    /// Stops it in order.
+    /// Stops the canary gracefully.
     pub fn stop(self) {
         drop(self.stop);
         if self.thread.join().is_err() {

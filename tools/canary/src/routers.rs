@@ -1,4 +1,4 @@
-//! The routers behind the names that applications use, and connections to them.
+//! Router discovery through DNS, and connections to the routers.
 
 use evenkeel_authentication::AccessKey;
 use evenkeel_http::{Address, Answer, Connections, Endpoint, EndpointError, Fault};
@@ -11,12 +11,12 @@ use tokio::net::lookup_host;
 
 /// Routers do not look at the region of a signature.
 const REGION: &str = "us-east-1";
-/// Routers that are asked at most.
+/// Maximum number of routers probed.
 const ROUTERS_MAX: usize = 256;
-/// An address is forgotten when its name has not led to it so often.
+/// An address is dropped after it is missing from this many DNS lookups.
 const LOOKS_TO_FORGET: u32 = 2;
 
-/// The names by which applications reach the API, and how requests are signed. It may change its thread.
+/// The API's host names and signing settings. Can be sent between threads.
 pub struct Names {
     addresses: Vec<Address>,
     authorities: PathBuf,
@@ -24,7 +24,7 @@ pub struct Names {
 }
 
 impl Names {
-    /// These names, without signatures. Certificates must come from one of the authorities in a file.
+    /// Creates unsigned endpoints that trust the CAs in `authorities`.
     ///
     /// # Errors
     /// If the file cannot be used.
@@ -45,9 +45,9 @@ impl Names {
 
 /// One router.
 pub struct Router {
-    /// Where it is.
+    /// The resolved address.
     pub address: SocketAddr,
-    /// The name that led there, as its place among the names.
+    /// Index of the name that resolved to it.
     name: usize,
     endpoint: Endpoint,
     kept: Connections,
@@ -61,10 +61,10 @@ impl Router {
         Rc::new(Router { address, name, endpoint, kept, looks_without: Cell::new(0) })
     }
 
-    /// Sends an operation: on a connection that is kept, or on one that is made for it.
+    /// Sends a request on a pooled or a new connection.
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If there is no response.
     pub async fn send(
         &self,
         is_new: bool,
@@ -87,7 +87,7 @@ pub struct Routers {
 }
 
 impl Routers {
-    /// Those behind these names, each with so many connections at most. None is known before the first look.
+    /// Creates a set with `connections_max` per router. It is empty until the first DNS lookup.
     pub fn new(names: Names, connections_max: u32) -> Routers {
         Routers { names: RefCell::new(names), known: RefCell::default(), connections_max }
     }
@@ -97,10 +97,10 @@ impl Routers {
         self.known.borrow().clone()
     }
 
-    /// From now on requests are signed with this key.
+    /// Signs future requests with this key.
     ///
     /// # Errors
-    /// If the file with authorities cannot be used any more.
+    /// If the CA file has become unusable.
     pub fn sign(&self, key: &AccessKey) -> Result<(), EndpointError> {
         let mut names = self.names.borrow_mut();
         names.sign(Some(key))?;
@@ -111,7 +111,7 @@ impl Routers {
         Ok(())
     }
 
-    /// Looks where the names lead. Names that lead nowhere at the moment leave everything as it is.
+    /// Resolves all names. A name that fails to resolve keeps its routers.
     pub async fn look(&self) {
         let authorities: Vec<String> = {
             let names = self.names.borrow();
@@ -125,9 +125,9 @@ impl Routers {
         }
     }
 
-    /// Takes the addresses to which a name leads.
+    /// Updates the addresses of one name.
     fn take(&self, name: usize, mut found: Vec<SocketAddr>) {
-        // As everywhere: of a name with both kinds of address IPv4 counts.
+        // Prefer IPv4, as elsewhere.
         if found.iter().any(SocketAddr::is_ipv4) {
             found.retain(SocketAddr::is_ipv4);
         }
@@ -144,7 +144,7 @@ impl Routers {
             found.into_iter().map(|address| Router::new(address, name, endpoint, self.connections_max)),
         );
         known.sort_by_key(|router| router.address);
-        // A name may lead to an address twice.
+        // DNS may return duplicates.
         known.dedup_by_key(|router| router.address);
         known.truncate(ROUTERS_MAX);
     }

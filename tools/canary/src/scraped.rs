@@ -1,6 +1,6 @@
-//! Metrics as Prometheus reads them, in its text format.
+//! A parser for the Prometheus text format.
 
-/// What an endpoint has shown at one moment.
+/// The samples of one scrape.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Samples(Vec<Sample>);
 
@@ -13,12 +13,12 @@ pub(crate) struct Sample {
 }
 
 impl Samples {
-    /// Reads the text of `/metrics`. Lines that are no samples are left out.
+    /// Parses `/metrics` output, skipping lines that are not samples.
     pub fn parse(text: &str) -> Samples {
         Samples::parse_some(text, |_| true)
     }
 
-    /// The same, of those metrics that are wanted.
+    /// Like `parse`, for selected metrics only.
     pub(crate) fn parse_some(text: &str, is_wanted: impl Fn(&str) -> bool) -> Samples {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         Samples(lines.filter_map(|line| sample(line, &is_wanted)).collect())
@@ -44,7 +44,7 @@ impl Samples {
         self.0.push(Sample { metric: metric.to_owned(), labels: owned(labels).collect(), value });
     }
 
-    /// The series with further labels, as Prometheus gives them to all that it collects.
+    /// Adds target labels to all series, as Prometheus does.
     pub(crate) fn labelled(mut self, more: &[(&str, &str)]) -> Samples {
         for Sample { labels, .. } in &mut self.0 {
             labels.extend(owned(more));
@@ -52,7 +52,7 @@ impl Samples {
         self
     }
 
-    /// The series, one after the other.
+    /// Iterates over the series.
     pub(crate) fn into_series(self) -> impl Iterator<Item = Sample> {
         self.0.into_iter()
     }
@@ -69,12 +69,12 @@ fn sample(line: &str, is_wanted: impl Fn(&str) -> bool) -> Option<Sample> {
         Some(rest) => labels(rest)?,
         None => (Vec::new(), rest),
     };
-    // A time may follow.
+    // A timestamp may follow.
     let value = rest.split_whitespace().next()?.parse().ok()?;
     Some(Sample { metric: metric.to_owned(), labels, value })
 }
 
-/// Reads labels up to the bracket behind them; yields what follows, too.
+/// Parses labels up to the closing brace. Also returns the remaining input.
 fn labels(mut rest: &str) -> Option<(Vec<(String, String)>, &str)> {
     let mut found = Vec::new();
     loop {
@@ -89,7 +89,7 @@ fn labels(mut rest: &str) -> Option<(Vec<(String, String)>, &str)> {
     }
 }
 
-/// Reads a value up to the quote that ends it; yields what follows, too.
+/// Parses a value up to the closing quote. Also returns the remaining input.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let (mut value, mut characters) = (String::new(), text.char_indices());
     loop {

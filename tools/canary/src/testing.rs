@@ -1,23 +1,23 @@
-//! What tests have in common: the file of a client, and the other side of HTTP, on sockets of 127.0.0.1.
+//! Test helpers: a client configuration, and a mock HTTP server on 127.0.0.1.
 
 use evenkeel_client::{ClientFile, TlsFiles};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// The file of a client. Those that it names are not there.
+/// A client configuration whose referenced files do not exist.
 pub fn client_file() -> ClientFile {
     let tls = TlsFiles { ca: "ca.pem".into(), certificate: "c.pem".into(), key: "c.key".into() };
     let seeds = vec!["db1:7101".to_owned()];
     ClientFile { seeds, cluster: None, key_file: None, tells_as: None, tls }
 }
 
-/// Reads the next request; yields its head and its JSON.
+/// Reads a request and returns its headers and JSON body.
 pub async fn request(stream: &mut TcpStream) -> (String, Value) {
     read(stream, |body| serde_json::from_str(body).ok()).await
 }
 
-/// Reads the next request, which has no body; yields its head.
+/// Reads a request without a body and returns its headers.
 pub async fn head(stream: &mut TcpStream) -> String {
     read(stream, |body| Some(body.to_owned())).await.0
 }

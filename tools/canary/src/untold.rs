@@ -1,5 +1,5 @@
-//! Windows that the cluster could not be told of. They wait in a file, so that an outage is known even if the canary does
-//! not outlive it.
+//! Spools unreported availability windows to a file, so that an outage is recorded even if the canary restarts during
+//! it.
 
 use evenkeel_availability::{TABLE, Teller, WindowRow, Windows};
 use evenkeel_client::{Client, Error};
@@ -10,13 +10,13 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
-/// Rows that are kept at most: those of two days.
+/// Two days of rows.
 const ROWS_MAX: usize = 576;
 
-/// What waits to be told.
+/// The spool of unreported windows.
 pub struct Untold {
     file: Option<PathBuf>,
-    /// What earlier lives of this canary have left, the oldest first.
+    /// Rows left by earlier incarnations, oldest first.
     left: RefCell<VecDeque<WindowRow>>,
     /// What the file holds.
     written: RefCell<String>,
@@ -41,11 +41,11 @@ impl Untold {
         Ok(Untold { file, left: RefCell::new(left), written: RefCell::new(found) })
     }
 
-    /// Tells what was left, and of the windows that are over at this moment, in seconds since 1970. What is not told stays,
-    /// in the file, too.
+    /// Reports spooled windows and those completed by `now_s` (Unix seconds). Unreported ones stay in memory and in the
+    /// file.
     ///
     /// # Errors
-    /// Why the cluster was not told of everything.
+    /// If a report fails.
     pub async fn tell(
         &self,
         client: Option<&Client>,
@@ -77,7 +77,7 @@ impl Untold {
         client.tell_ended(windows, teller, now_s).await
     }
 
-    /// Writes what waits into the file, if that is new.
+    /// Rewrites the spool file if its content has changed.
     pub fn write(&self, windows: &Mutex<Windows>, teller: &Teller, now_s: u64) {
         let Some(file) = &self.file else { return };
         let mut rows: Vec<WindowRow> = self.left.borrow().iter().cloned().collect();
@@ -92,7 +92,7 @@ impl Untold {
         if *self.written.borrow() == text {
             return;
         }
-        // Replaced at once, or not at all.
+        // Replace the file atomically.
         let beside = file.with_extension("new");
         match fs::write(&beside, &text).and_then(|()| fs::rename(&beside, file)) {
             Ok(()) => *self.written.borrow_mut() = text,

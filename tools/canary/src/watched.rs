@@ -17,21 +17,21 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
-/// A metric that every node has, and nobody else.
+/// A metric that all nodes, and only nodes, export.
 const OF_NODES: &str = "evenkeel_partitions";
 
-/// What was learnt of the endpoints.
+/// Scrape state of the endpoints.
 #[derive(Debug, Default)]
 pub struct Watched {
-    /// Those that are nodes'.
+    /// Endpoints that belong to nodes.
     nodes: HashSet<String>,
-    /// Why some have shown nothing when they were asked last.
+    /// Errors of the last scrape, by endpoint.
     silent: BTreeMap<String, String>,
 }
 
 impl Watched {
-    /// What all endpoints show, with the labels by which Prometheus tells them apart. They are asked at the same time. `own`
-    /// is the name of this machine. If the cluster answers, it tells by itself which nodes are up.
+    /// Scrapes all endpoints concurrently and adds Prometheus target labels. `own` is this machine's name. A reachable
+    /// cluster reports node liveness itself.
     pub async fn ask(&mut self, settings: &AlarmsSection, own: &str, is_cluster_there: bool) -> Vec<Samples> {
         let ask = |place: &String| {
             let (place, settings) = (place.clone(), settings.clone());
@@ -66,7 +66,7 @@ impl Watched {
         seen
     }
 
-    /// Which endpoints have shown nothing when they were asked last, and why.
+    /// The endpoints whose last scrape failed, with reasons.
     pub fn silent(&self) -> impl Iterator<Item = String> {
         self.silent.iter().map(|(place, reason)| format!("cannot scrape metrics from {place}: {reason}"))
     }
@@ -99,7 +99,7 @@ async fn scrape(place: &str, settings: &AlarmsSection) -> Result<Samples, String
     }
 }
 
-/// How somebody elsewhere calls a place of this machine.
+/// The externally meaningful name of a local address.
 fn instance(place: &str, own: &str) -> String {
     let (host, port) = place.rsplit_once(':').unwrap_or((place, ""));
     let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();

@@ -1,4 +1,4 @@
-//! Requests to others than routers: admin endpoints, and whoever wants to hear of alarms.
+//! HTTP requests to admin endpoints and webhooks.
 
 use bytes::Bytes;
 use http::{Request, StatusCode};
@@ -6,17 +6,15 @@ use http_body_util::Full;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Longest answer that is read. The metrics of a router with a thousand tables take a megabyte, or five if all names are as
-/// long as they may be.
+/// Response size limit. A router with 1,000 tables exports 1 MB of metrics, or 5 MB with maximum-length names.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// How much is shown of what a server says besides its status.
+/// How much of an error body is shown.
 const SAID_CHARACTERS_MAX: usize = 200;
 
-/// Sends a request to the URL that it names, over a connection of its own. Where an answer points to another place, nobody
-/// goes there.
+/// Sends a request on a new connection. Does not follow redirects.
 ///
 /// # Errors
-/// Why there is no whole answer in time.
+/// If no complete response arrives in time.
 pub async fn ask(request: Request<Full<Bytes>>, within: Duration) -> Result<(StatusCode, Bytes), String> {
     match timeout(within, evenkeel_http::fetch(request, ANSWER_BYTES_MAX)).await {
         Ok(Ok(response)) => Ok((response.status(), response.into_body())),
@@ -25,7 +23,7 @@ pub async fn ask(request: Request<Full<Bytes>>, within: Duration) -> Result<(Sta
     }
 }
 
-/// An answer that is not what was asked for, in words.
+/// Describes an error response.
 pub fn refusal(status: StatusCode, said: &[u8]) -> String {
     let said = String::from_utf8_lossy(said);
     let said = said.chars().filter(|character| !character.is_control()).take(SAID_CHARACTERS_MAX);

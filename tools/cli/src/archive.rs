@@ -1,6 +1,6 @@
-//! `evenkeel archive`: what is in the archive of a cluster, and whether it is whole.
+//! `evenkeel archive`: lists and verifies a cluster's archive.
 //!
-//! The cluster need not run: names and objects tell everything.
+//! It reads only the object store, so the cluster need not be running.
 
 mod backups;
 mod catalogue;
@@ -70,7 +70,7 @@ struct LookArguments {
 /// Why an archive cannot be read, or what is wrong with it.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// No file says where it is.
+    /// The configuration file gives no usable archive location.
     #[error("{}: {reason}; pass a node's configuration file with --config, or use --url", path.display())]
     Config {
         /// The file.
@@ -78,13 +78,13 @@ pub enum ArchiveError {
         /// What is wrong with it.
         reason: String,
     },
-    /// There is none.
+    /// The store has no archive.
     #[error("there is no archive at {0}")]
     Empty(String),
-    /// There are those of several clusters.
+    /// The store has archives of several clusters.
     #[error("{url} holds archives of several clusters; select one with --from: {ids}")]
     Several {
-        /// Where.
+        /// The store's URL.
         url: String,
         /// The ids of the clusters.
         ids: String,
@@ -98,13 +98,13 @@ pub enum ArchiveError {
     /// Something cannot be rebuilt.
     #[error(transparent)]
     Read(#[from] RebuildError),
-    /// The catalogue that is in there cannot be read.
+    /// The archived catalogue is unreadable.
     #[error("the archive cannot be read by this version of Evenkeel: {0}")]
     Row(#[from] RowError),
-    /// Something is wrong with it.
+    /// Verification found problems.
     #[error("{0} problems found in the archive")]
     Faults(usize),
-    /// The program's own surroundings failed.
+    /// A local OS error.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
     /// The result cannot be printed.
@@ -118,7 +118,7 @@ impl From<ObjectError> for ArchiveError {
     }
 }
 
-/// The bases of a partition, without what a repair has replaced.
+/// A partition's snapshots, excluding those that a repair replaced.
 fn bases_of(folder: Folder, group: &Group) -> Vec<BaseName> {
     let bases = folder.bases();
     let names = group.objects.iter().map(|object| object.name.as_str());

@@ -1,4 +1,4 @@
-//! `evenkeel availability`: how available a cluster was to those who use it, and what cost it.
+//! `evenkeel availability`: client-observed availability, and the incidents that reduced it.
 
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, PrintError, columns, print, print_json, span};
@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use std::ops::Range;
 use std::time::Duration;
 
-/// By then everybody has told of a window that is over, if the cluster answers.
+/// All reports of a completed window arrive within this time, if the cluster is reachable.
 const TOLD_AFTER_S: u64 = 60;
-/// Events that are kept at most; only those beside a costly window are shown.
+/// Maximum events kept. Only those during degraded windows are shown.
 const EVENTS_MAX: usize = 10_000;
 
 /// Arguments of `evenkeel availability`.
@@ -32,13 +32,13 @@ pub struct AvailabilityArguments {
     cluster: ClusterArguments,
 }
 
-/// Why there is nothing to show.
+/// Why the command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AvailabilityError {
-    /// The cluster could not be asked.
+    /// A request to the cluster failed.
     #[error(transparent)]
     Cluster(ClusterError),
-    /// There is no table for it.
+    /// The availability table does not exist.
     #[error("availability is not being recorded: run `evenkeel canary` (docs/availability.md)")]
     NotKept,
     /// The result cannot be printed.
@@ -55,11 +55,11 @@ impl From<ClusterError> for AvailabilityError {
     }
 }
 
-/// What is shown.
+/// The availability report.
 struct Report {
     /// In seconds since 1970.
     time_s: Range<u64>,
-    /// The only table that it is about, if it is not about all.
+    /// The table filter, if any.
     table: Option<String>,
     summary: Summary,
     events: Vec<EventRow>,
@@ -95,7 +95,7 @@ pub fn run(arguments: &AvailabilityArguments) -> Result<(), AvailabilityError> {
     })?;
     let mut summary = history.end();
     if let Some(table) = table {
-        // What is left of the others are empty lines.
+        // The other subjects' lines are empty by now.
         summary.lines.retain(|subject, _| *subject == Subject::Table(table.clone()));
     }
     let report = Report { time_s: from_s..until_s, table: table.clone(), summary, events };
@@ -106,7 +106,7 @@ pub fn run(arguments: &AvailabilityArguments) -> Result<(), AvailabilityError> {
     Ok(())
 }
 
-/// The whole windows that everybody has told, as far back as asked and kept, in seconds since 1970. It is one at least.
+/// The range of fully reported windows within `since` and the retention, in Unix seconds. At least one window.
 fn stretch_of(since: Duration, now_s: u64) -> Range<u64> {
     let until_s = now_s.saturating_sub(TOLD_AFTER_S);
     let until_s = until_s - until_s % WINDOW_S;
@@ -114,8 +114,8 @@ fn stretch_of(since: Duration, now_s: u64) -> Range<u64> {
     until_s.saturating_sub(since_s).next_multiple_of(WINDOW_S)..until_s
 }
 
-/// Takes away what is about other tables, so that none of their costly windows takes the place of one of this table. That a
-/// canary has told the window stays.
+/// Removes other tables' data, so that their degraded windows do not displace this table's. Keeps the fact that a
+/// canary reported the window.
 fn keep_only(row: &mut WindowRow, table: &str) {
     row.all = Default::default();
     row.tables.retain(|name, _| row.teller.kind != TellerKind::Canary && name == table);
@@ -140,7 +140,7 @@ impl Report {
         parts.join("\n")
     }
 
-    /// Costly windows; those of the whole service only where no table explains them.
+    /// Degraded windows. Service-wide ones appear only if no table explains them.
     fn costly(&self) -> impl Iterator<Item = &Costly> {
         let all = &self.summary.costly;
         let is_explained = |window: &Costly| {
@@ -235,7 +235,7 @@ fn counts(Tally { done, failed, lost, throttled, repeated }: Tally) -> Value {
     json!({ "done": done, "failed": failed, "lost": lost, "throttled": throttled, "repeated": repeated })
 }
 
-/// A share, rounded down, with as many digits as it takes to show two that are no nines, but at most six.
+/// Formats a percentage, rounded down, with enough digits (at most six) to show two that are not nines.
 fn percent(share: f64) -> String {
     if share >= 1.0 {
         return "100 %".to_owned();
@@ -249,7 +249,7 @@ fn percent(share: f64) -> String {
     format!("{} %", (2..4).map(shown).find(tells).unwrap_or_else(|| shown(4)))
 }
 
-/// A moment in seconds since 1970, to the minute.
+/// Formats Unix seconds to the minute.
 fn moment(at_s: u64) -> String {
     format!("{} {}", day(i64::try_from(at_s).unwrap_or(i64::MAX)), clock(at_s))
 }
@@ -263,7 +263,7 @@ fn stretch(from_s: u64, until_s: u64) -> String {
     format!("{} to {}", moment(from_s), if is_one_day { clock(until_s) } else { moment(until_s) })
 }
 
-/// An event, for somebody who reads of the window that began then. Times of other days are told with the day.
+/// Describes an event for the window at `began_s`. Times on other days include the date.
 fn described(event: &EventRow, began_s: u64) -> String {
     let time = |at_s: u64| if at_s / DAY_S == began_s / DAY_S { clock(at_s) } else { moment(at_s) };
     match event.until_s {
@@ -272,7 +272,7 @@ fn described(event: &EventRow, began_s: u64) -> String {
     }
 }
 
-/// The line about windows that nobody has measured, if there are any.
+/// The line about unmeasured windows, if any.
 fn unmeasured(gaps: &[Range<u64>]) -> Option<String> {
     const NAMED_MAX: usize = 3;
     let all_s: u64 = gaps.iter().map(|gap| gap.end - gap.start).sum();

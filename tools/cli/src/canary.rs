@@ -1,4 +1,4 @@
-//! `evenkeel canary`: one canary, as its configuration file says, until it is told to stop.
+//! `evenkeel canary`: runs a canary from its configuration file.
 
 use crate::serving::{self, Cluster, Outline, Server, ServingError};
 use clap::Args;
@@ -29,11 +29,11 @@ pub fn run(arguments: &CanaryArguments) -> Result<(), ServingError> {
     serving::run::<CanaryHandle>(&arguments.config, arguments.attached)
 }
 
-// The methods that a canary has itself count more than those of the trait, so none of these calls itself.
+// Inherent methods take precedence over trait methods, so these calls do not recurse.
 impl Server for CanaryHandle {
     type Config = CanaryConfig;
     const WAITS_UNTIL: &'static str = "its configuration is loaded";
-    // It usually asks no more often.
+    // The default probe interval.
     const LOOK_EVERY: Duration = Duration::from_secs(5);
 
     fn load(file: &Path, overrides: &Overrides) -> Result<CanaryConfig, ConfigError> {
@@ -63,7 +63,7 @@ impl Server for CanaryHandle {
     }
 
     async fn ended(&mut self) {
-        // A thread that has failed stands still, and then the process is not alive.
+        // A failed thread stalls, which fails the liveness check.
         std::future::pending().await
     }
 

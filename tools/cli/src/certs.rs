@@ -1,7 +1,6 @@
-//! `evenkeel certs`: the authority of a cluster, and the certificates that it signs.
+//! `evenkeel certs`: a cluster's CA and certificates.
 //!
-//! They stand in one directory, with a directory in it for each machine. That is copied there as a whole; the
-//! authority's key stays where it is.
+//! The output directory has one subdirectory per machine, to be copied there. The CA key is not distributed.
 
 use crate::output::{Output, PrintError, columns, print, print_json, span, tell};
 use clap::{Args, Subcommand};
@@ -165,7 +164,7 @@ fn add(bundles: &Bundles, wanted: &Wanted, name: &str, owners: &[Owner]) -> Resu
     Ok(())
 }
 
-/// Says so if certificates are good for fewer days than was asked for.
+/// Warns if certificates expire earlier than requested.
 fn tell_of_end(bundles: &Bundles, days: u32) {
     let ends_s = bundles.ends_s();
     if ends_s < now_s() + i64::from(days) * DAY_S {

@@ -1,4 +1,4 @@
-//! Which cluster a command speaks to: the argument `--cluster`.
+//! The `--cluster` argument.
 
 use crate::output::{Output, PrintError};
 use clap::Args;
@@ -28,16 +28,16 @@ pub struct ClusterArguments {
     pub output: Output,
 }
 
-/// Why a question to a cluster has no answer.
+/// Why a request to a cluster failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     /// The client's configuration cannot be used.
     #[error(transparent)]
     Config(#[from] ClientFileError),
-    /// The cluster said no, or nothing.
+    /// The cluster rejected the request or did not respond.
     #[error(transparent)]
     Cluster(#[from] evenkeel_client::Error),
-    /// The program's own surroundings failed.
+    /// A local OS error.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
     /// The result cannot be printed.
@@ -64,7 +64,7 @@ impl ClusterArguments {
         Ok(ClientConfig::from_file(&self.cluster)?.cluster)
     }
 
-    /// Does something with a connected client.
+    /// Runs a closure with a connected client.
     ///
     /// # Errors
     /// See [`ClusterError`].

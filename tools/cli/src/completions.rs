@@ -1,4 +1,4 @@
-//! `evenkeel completions`: the script with which a shell completes commands of `evenkeel`.
+//! `evenkeel completions`: shell completion scripts.
 
 use crate::Arguments;
 use crate::output::{PrintError, print};

@@ -1,4 +1,4 @@
-//! `evenkeel config`: looks at configuration files as the processes do, and starts nothing.
+//! `evenkeel config`: loads configuration files as the servers do, without starting anything.
 
 use crate::output::{self, Output, PrintError, columns, tell};
 use clap::{Args, Subcommand};
@@ -47,10 +47,10 @@ enum ConfigCommand {
 /// Why the command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigCommandError {
-    /// The file of a server is wrong.
+    /// A server configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The file of a client is wrong.
+    /// A client configuration is invalid.
     #[error(transparent)]
     Client(#[from] ClientFileError),
     /// A node, a metadata server or a canary could not use its files.
@@ -74,7 +74,7 @@ pub enum ConfigCommandError {
     Read {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
     /// The file is not TOML, or for something else.
@@ -85,12 +85,12 @@ pub enum ConfigCommandError {
         /// What is wrong.
         reason: String,
     },
-    /// Some files cannot be used; which and why has been said.
+    /// Some files are invalid; details were already printed.
     #[error("{faults} of {files} files are invalid")]
     Faults {
-        /// How many.
+        /// Invalid files.
         faults: usize,
-        /// Of how many.
+        /// Files checked.
         files: usize,
     },
     /// The result cannot be printed.
@@ -98,18 +98,18 @@ pub enum ConfigCommandError {
     Print(#[from] PrintError),
 }
 
-/// Whose configuration a file is.
+/// The kind of a configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// That of a node.
+    /// A node.
     Node,
-    /// That of a metadata server.
+    /// A metadata server.
     Metadata,
-    /// That of a router.
+    /// A router.
     Router,
-    /// That of a canary.
+    /// A canary.
     Canary,
-    /// That of a native client, or of commands.
+    /// A native client or the CLI.
     Client,
 }
 
@@ -149,7 +149,7 @@ fn check_all(files: &[PathBuf], overrides: &Overrides) -> Result<(), ConfigComma
     }
 }
 
-/// Checks a file and the files that it names; yields what it is for.
+/// Validates a file and those it refers to. Returns a description of it.
 fn check(file: &Path, overrides: &Overrides) -> Result<String, ConfigCommandError> {
     let path = || file.to_owned();
     match kind_of(file, overrides)? {
@@ -200,7 +200,7 @@ fn read(file: &Path) -> Result<Table, ConfigCommandError> {
     })
 }
 
-/// Tells whose a file is.
+/// Detects a file's kind.
 ///
 /// # Errors
 /// It cannot be read, or is for something else.
@@ -208,7 +208,7 @@ pub fn kind_of(file: &Path, overrides: &Overrides) -> Result<Kind, ConfigCommand
     kind(file, &read(file)?, overrides)
 }
 
-/// Tells it by a section that only this kind has.
+/// Detects the kind by a section unique to it.
 fn kind(file: &Path, given: &Table, overrides: &Overrides) -> Result<Kind, ConfigCommandError> {
     let has = |section: &str| {
         given.contains_key(section) || overrides.paths().any(|path| path.split('.').next() == Some(section))
@@ -321,7 +321,7 @@ mod tests {
     const CANARY: &str = "canary = { endpoints = [\"http://db1:8000\"] }\ncluster = { seeds = [\"db1:7101\"] }\n\
                           tls = { ca = \"ca.pem\", certificate = \"c.pem\", key = \"c.key\" }";
 
-    /// Does something with a file of this text.
+    /// Runs a closure on a temporary file with this content.
     fn with<T>(text: &str, look: impl FnOnce(&Path) -> T) -> T {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("some.toml");

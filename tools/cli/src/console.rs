@@ -12,7 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Pause after the cluster has not answered.
+/// Reconnect backoff.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Arguments of `evenkeel console`.
@@ -37,29 +37,29 @@ pub enum ConsoleError {
     /// The client's configuration cannot be used.
     #[error(transparent)]
     Config(#[from] ClientFileError),
-    /// The cluster will never answer this client.
+    /// A permanent connection error.
     #[error(transparent)]
     Cluster(#[from] evenkeel_client::Error),
-    /// The address cannot be had.
+    /// The address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// Signals or threads could not be had.
+    /// Signal or thread setup failed.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] io::Error),
 }
 
-/// Runs the command until it is told to stop. The page is there at once, also while the cluster does not answer: that is
-/// when somebody wants to look.
+/// Serves the console until stopped. The page is available immediately, even while the cluster is unreachable, when it
+/// is needed most.
 ///
 /// # Errors
 /// See [`ConsoleError`].
 pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
-    // Made first, it outlives the client that the guard asks.
+    // Created first, so that it outlives the guard's client.
     let runtime = waiting_runtime()?;
     let address = SocketAddr::new(arguments.listen, arguments.console_port);
     let connected = Followed::default();
@@ -84,13 +84,13 @@ pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
     })
 }
 
-/// Tries until the cluster answers.
+/// Retries until connected.
 async fn connect(config: ClientConfig, connected: &Followed) -> Result<(), ConsoleError> {
     let mut is_told = false;
     loop {
         match Client::connect(config.clone()).await {
             Ok(client) => {
-                // Nobody else sets it.
+                // This is the only writer.
                 let _ = connected.set(client);
                 return Ok(());
             }

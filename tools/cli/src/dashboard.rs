@@ -1,7 +1,7 @@
-//! `evenkeel dashboard`: what to look at and when to be woken, for Grafana and Prometheus.
+//! `evenkeel dashboard`: the Grafana dashboard and Prometheus alerting rules.
 //!
-//! Panels are a table (`panels.rs`), and so are the alarms of `evenkeel_canary`; here panels get the form that Grafana
-//! reads. A test checks that each metric in both exists.
+//! Panels (`panels.rs`) and alarms (`evenkeel_canary`) are data; this module renders the panels for Grafana. A test
+//! checks that every metric they use exists.
 
 mod panels;
 
@@ -11,7 +11,7 @@ use evenkeel_canary::{ALARMS, prometheus_rules};
 use panels::{Panel, ROWS, Row};
 use serde_json::{Value, json};
 
-/// Grafana divides the width of a dashboard into so many columns.
+/// Columns of Grafana's grid.
 const COLUMNS: usize = 24;
 /// The size of a panel, in columns and lines of that grid.
 const PANEL: (usize, usize) = (8, 8);
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn panels_and_alarms_ask_for_metrics_that_exist() {
-        // Whether something answers at all is for whoever asks it.
+        // The scraper generates `up`.
         let known: HashSet<&str> = every_metric().iter().map(|metric| metric.name).chain(["up"]).collect();
         let values = ALARMS.iter().flat_map(|alarm| [Some(alarm.value), alarm.per]).flatten();
         for term in values.flat_map(|value| value.terms) {

@@ -1,6 +1,6 @@
-//! Tables and items from the command line: `table`, `get`, `put`, `delete`, `query`, `scan` and `export`.
+//! Table and item commands: `table`, `get`, `put`, `delete`, `query`, `scan` and `export`.
 //!
-//! They speak to the cluster as any program with its `client.toml` does, and may do everything.
+//! They use the native client with `client.toml`, and have full permissions.
 
 mod duties;
 mod export;
@@ -48,13 +48,13 @@ pub enum DataCommand {
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DataError {
-    /// The cluster could not be asked, or said no; or the result cannot be printed.
+    /// A request failed, or the result cannot be printed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// A stopped node's directory cannot be exported.
     #[error(transparent)]
     Offline(#[from] crate::recover::RecoverError),
-    /// The text is no item of the table.
+    /// The input is not a valid item for the table.
     #[error("invalid item for table {table}: {reason}")]
     Item {
         /// The table.
@@ -62,7 +62,7 @@ pub enum DataError {
         /// What is wrong.
         reason: LineError,
     },
-    /// The text says to delete an item.
+    /// The input is a deletion record.
     #[error("the input is a deletion record, not an item; use `evenkeel delete` or `evenkeel import`")]
     Deletion,
     /// A value is not of the type of its key attribute.
@@ -75,7 +75,7 @@ pub enum DataError {
         /// What is wrong.
         reason: ValueError,
     },
-    /// A table with a sort key was asked for an item without one.
+    /// The required sort key is missing.
     #[error("table {table} also has the sort key {name}; give its value after the value of {partition}")]
     NoSortKey {
         /// The table.
@@ -85,7 +85,7 @@ pub enum DataError {
         /// The partition key.
         partition: String,
     },
-    /// A table without a sort key was asked for one.
+    /// A sort key was given, but the table has none.
     #[error("table {0} has no sort key; give only the value of {1}")]
     SortKey(String, String),
     /// A value is empty or too long.
@@ -104,7 +104,7 @@ pub enum DataError {
     File {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The OS error.
         source: io::Error,
     },
 }
@@ -137,7 +137,7 @@ pub fn run(command: &DataCommand) -> Result<(), DataError> {
     }
 }
 
-/// Does something with a connected client.
+/// Runs a closure with a connected client.
 fn ask(
     cluster: &ClusterArguments,
     question: impl AsyncFnOnce(&Client) -> Result<(), DataError>,

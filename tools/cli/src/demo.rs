@@ -1,6 +1,6 @@
-//! `evenkeel dev --demo`: the whole path on a temporary cluster, each step with its time.
+//! `evenkeel dev --demo`: a timed end-to-end walkthrough on a temporary cluster.
 //!
-//! Every step checks what it got; the first that is wrong ends the demonstration with its reason.
+//! Every step checks its result, and the first failure ends the demo.
 
 use crate::dev::DevArguments;
 use crate::output::announce;
@@ -29,23 +29,23 @@ pub enum DemoError {
     /// The cluster did not start or stop.
     #[error(transparent)]
     Cluster(#[from] LocalError),
-    /// The HTTP API did not answer as it should.
+    /// An HTTP request failed.
     #[error(transparent)]
     Http(#[from] Fault),
     /// The native client is not configured.
     #[error(transparent)]
     ClientConfig(#[from] ClientFileError),
-    /// The native client was refused.
+    /// A native request failed.
     #[error("native client: {0}")]
     Client(#[from] evenkeel_client::Error),
-    /// An answer is not what was written.
+    /// A response differs from what was written.
     #[error("{what}: expected {expected}, found {found}")]
     Wrong {
         /// Which step.
         what: &'static str,
-        /// What should have come.
+        /// The expected value.
         expected: String,
-        /// What came.
+        /// The actual value.
         found: String,
     },
 }
@@ -94,7 +94,7 @@ pub fn run(arguments: &DevArguments, metrics: &MetricsRenderer) -> Result<(), De
     Ok(())
 }
 
-/// One on a file system that direct IO works on: the system's, unless that is in memory.
+/// A temporary directory that supports direct I/O: the system default, unless that is in memory.
 fn temporary_directory() -> Result<tempfile::TempDir, std::io::Error> {
     let prefix = "evenkeel-demo-";
     let system = std::env::temp_dir();

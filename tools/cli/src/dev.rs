@@ -1,7 +1,7 @@
-//! `evenkeel dev`: a real cluster on this machine, in one process or in one a node.
+//! `evenkeel dev`: a real local cluster, in one process or one per node, with production durability.
 //!
-//! The first line on standard output is `ready: http://ADDRESS`, printed when requests are answered;
-//! what follows is for a person. SIGINT or SIGTERM stop it in order. Durability is that of production.
+//! The first line on stdout is `ready: http://ADDRESS`, printed once requests are served; the rest is informational.
+//! SIGINT or SIGTERM stops it gracefully.
 
 mod beside;
 
@@ -21,12 +21,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Where the data are, if nobody says otherwise.
+/// The default data directory.
 pub const DATA_DEFAULT: &str = "evenkeel-data";
 const PORT_DEFAULT: u16 = 8000;
-/// Whose access key is printed.
+/// The user whose access key is printed.
 const USER: &str = "dev";
-/// How often it is asked for while the answers are unclear, each of which takes seconds.
+/// Attempts to create the user while the outcome is unknown. Each can take seconds.
 const USER_TRIES: usize = 5;
 
 /// Arguments of `evenkeel dev`.
@@ -104,10 +104,10 @@ pub enum DevError {
     /// The key file cannot be used.
     #[error(transparent)]
     KeyFile(#[from] KeyFileError),
-    /// The key file is not the one that the cluster's users were made with.
+    /// The key file does not decrypt the users' secrets.
     #[error("cannot decrypt the secret of user dev: {0}; restore users.key, or choose another directory")]
     Secret(#[from] SealError),
-    /// Signals or threads could not be had.
+    /// Signal or thread setup failed.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
 }
@@ -122,7 +122,7 @@ impl From<UserKeyError> for DevError {
 }
 
 impl DevArguments {
-    /// The cluster that is asked for, with its data in this directory.
+    /// The cluster configuration for these arguments.
     pub fn cluster(&self, data: PathBuf, port: u16, metrics: MetricsRenderer) -> LocalConfig {
         LocalConfig {
             data,
@@ -199,7 +199,7 @@ fn announce_cluster(cluster: &LocalCluster, data: &std::path::Path, took: Durati
     announce(format_args!("admin:       http://{}/metrics", cluster.admin()));
 }
 
-/// Starts what is wanted beside the cluster, and tells how both are used.
+/// Starts the optional console and canary, and prints usage hints.
 async fn announce_rest(cluster: &LocalCluster, arguments: &DevArguments) -> Result<Beside, DevError> {
     let beside = Beside::start(&arguments.beside, cluster).await?;
     if let Some(address) = beside.console() {
@@ -212,7 +212,7 @@ async fn announce_rest(cluster: &LocalCluster, arguments: &DevArguments) -> Resu
     Ok(beside)
 }
 
-/// Tells how to use the cluster, with an access key of its first user.
+/// Prints connection instructions with the first user's access key.
 async fn announce_access(cluster: &LocalCluster, mode: AuthenticationMode) -> Result<(), DevError> {
     let endpoint = format!("http://{}", cluster.endpoint());
     let key = first_user(cluster).await?;
@@ -250,7 +250,7 @@ async fn first_user(cluster: &LocalCluster) -> Result<AccessKey, DevError> {
     Ok(key)
 }
 
-/// Tries again what a busy machine has left without a clear answer; the next try finds what the one before has done.
+/// Retries after unknown outcomes on a busy machine. Each attempt picks up the previous one's work.
 async fn until_clear<T>(attempt: impl AsyncFn() -> Result<T, DevError>) -> Result<T, DevError> {
     use evenkeel_client::Error::OutcomeUnknown;
     for _ in 1..USER_TRIES {

@@ -1,7 +1,7 @@
-//! `evenkeel doctor`: what this machine lacks for a node or another server, or for `evenkeel dev`.
+//! `evenkeel doctor`: checks that this machine can run a server or `evenkeel dev`.
 //!
-//! What is judged, and in which words, stands in `evenkeel_driver::findings`. Exit status 1 means that something will
-//! not work; what only works worse does not count.
+//! The checks and messages are in `evenkeel_driver::findings`. Exit status 1 means a fatal finding; performance
+//! warnings do not count.
 
 use crate::config::{ConfigCommandError, Kind, kind_of};
 use crate::dev::DATA_DEFAULT;
@@ -31,16 +31,16 @@ pub struct DoctorArguments {
     output: Output,
 }
 
-/// Why the machine could not be looked at, or will not do.
+/// Why the checks failed or could not run.
 #[derive(Debug, thiserror::Error)]
 pub enum DoctorError {
     /// The configuration is wrong.
     #[error(transparent)]
     Config(#[from] ConfigCommandError),
-    /// A core could not be tried.
+    /// A test core did not start.
     #[error(transparent)]
     Core(#[from] CoreError),
-    /// Something will not work.
+    /// There are fatal findings.
     #[error("this machine does not meet the requirements: see {}", subjects.join(", "))]
     Unfit {
         /// What is wrong.
@@ -51,7 +51,7 @@ pub enum DoctorError {
     Print(#[from] PrintError),
 }
 
-/// Looks at the machine and prints what it is like.
+/// Checks the machine and prints the findings.
 ///
 /// # Errors
 /// See [`DoctorError`].
@@ -73,21 +73,21 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), DoctorError> {
     }
     let subjects: Vec<_> = findings.iter().filter(|one| one.is_fatal()).map(|one| one.subject).collect();
     match failed {
-        // What is fatal keeps cores from starting, and is told already.
+        // Fatal findings prevent cores from starting, and were already printed.
         _ if !subjects.is_empty() => Err(DoctorError::Unfit { subjects }),
         Some(error) => Err(error.into()),
         None => Ok(()),
     }
 }
 
-/// Logs what this machine lacks for a process, as far as somebody wants to hear it.
+/// Logs the findings that `is_told` selects.
 pub fn warn(needs: &Needs, is_told: impl Fn(&Finding) -> bool) {
     for finding in examine(needs).iter().filter(|finding| finding.fault.is_some() && is_told(finding)) {
         tracing::warn!("{finding}");
     }
 }
 
-/// What a router asks of its machine.
+/// A router's system requirements.
 pub fn needs_of_router(config: &RouterConfig) -> Needs {
     Needs {
         files_min: ROUTER_FILES,
@@ -98,7 +98,7 @@ pub fn needs_of_router(config: &RouterConfig) -> Needs {
     }
 }
 
-/// What is to run here, and where it keeps its data, if it has any.
+/// The requirements of the configured process, and its data directory, if any.
 fn asked(config: Option<&Path>) -> Result<(Needs, Option<PathBuf>), ConfigCommandError> {
     let Some(file) = config else {
         let dev = LocalConfig::measured(DATA_DEFAULT.into());
@@ -128,7 +128,7 @@ fn state(finding: &Finding) -> &'static str {
     }
 }
 
-/// A line for what was measured; below it, what follows and what to do.
+/// Formats a finding: the measurement, then its impact and remedy.
 fn shown(finding: &Finding) -> String {
     let mut text = format!("{:<7}{:<16}{}\n", state(finding), finding.subject, finding.measured);
     if let Some(fault) = &finding.fault {

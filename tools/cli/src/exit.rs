@@ -1,9 +1,9 @@
-//! How the program ends: its exit statuses, in one table. `evenkeel --help` and `docs/commands.md` show it.
+//! The table of exit statuses, shown in `evenkeel --help` and `docs/commands.md`.
 
 use evenkeel_node::REMOVED_STATUS;
 use std::process::ExitCode;
 
-/// What each status means, in the place of its number.
+/// Descriptions, indexed by exit status.
 const MEANINGS: [&str; 4] = [
     "done",
     "failed; the reason is on standard error",
@@ -12,7 +12,7 @@ const MEANINGS: [&str; 4] = [
 ];
 const _: () = assert!((REMOVED_STATUS as usize) < MEANINGS.len());
 
-/// Whoever starts a node must tell its removal from other failures.
+/// Lets a supervisor distinguish a node's removal from other failures.
 pub fn removed() -> ExitCode {
     ExitCode::from(REMOVED_STATUS)
 }

@@ -1,4 +1,4 @@
-//! `evenkeel gameday`: lets things go wrong on a cluster, by a plan, and reports who noticed.
+//! `evenkeel gameday`: injects faults from a plan and reports their impact.
 
 use crate::machines::MachinesArguments;
 use crate::output::{PrintError, announce, print};
@@ -29,7 +29,7 @@ pub struct GamedayArguments {
     dry_run: bool,
 }
 
-/// Why there was no game day, or why it has not passed.
+/// Why a game day did not run or did not pass.
 #[derive(Debug, thiserror::Error)]
 pub enum GamedayCommandError {
     /// The plan cannot be used.
@@ -43,16 +43,16 @@ pub enum GamedayCommandError {
     /// The client's configuration cannot be used.
     #[error(transparent)]
     Config(#[from] ClientFileError),
-    /// The cluster does not say which nodes it has.
+    /// The cluster's nodes could not be listed.
     #[error(transparent)]
     Cluster(#[from] evenkeel_client::Error),
     /// The list of machines cannot be used, or lacks a command.
     #[error(transparent)]
     Machines(#[from] FleetError),
-    /// The day itself.
+    /// The game day failed.
     #[error(transparent)]
     Day(#[from] GamedayError),
-    /// Signals or threads could not be had.
+    /// Signal or thread setup failed.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] io::Error),
     /// The result cannot be printed.

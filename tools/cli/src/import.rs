@@ -1,12 +1,11 @@
-//! `evenkeel import`: files of items into a table, by the native client.
+//! `evenkeel import`: loads item files into a table through the native client.
 //!
-//! A thread reads and converts records and deals them to lanes by their key; each lane writes one item at a
-//! time. So many lanes, so many writes in flight, and yet two records of one key are written in their order:
-//! a second run leaves the table as the first did. Memory is bounded by the bytes of the items under way and by the
-//! longest record, whatever the size of a file.
+//! A reader thread converts records and assigns them to lanes by key. Each lane writes one item at a time, so writes
+//! are concurrent but ordered per key, and a rerun gives the same table. Memory is bounded by the in-flight bytes and
+//! the longest record.
 //!
-//! A bad line is reported and skipped; a cluster or table that is gone stops everything. What is told to
-//! be imported was acknowledged as durable, nothing else.
+//! Invalid lines are reported and skipped. Losing the cluster or the table aborts the import. Only durably acknowledged
+//! items are reported as imported.
 
 mod lanes;
 mod report;
@@ -73,7 +72,7 @@ pub struct ImportArguments {
     pub files: Vec<String>,
 }
 
-/// The notation of the input.
+/// The input format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum FormatChoice {
     /// Detect from the start of each file.
@@ -97,23 +96,23 @@ pub enum ImportError {
     /// A file or folder cannot be imported.
     #[error(transparent)]
     Folder(#[from] FolderError),
-    /// A list would be written over a file of items.
+    /// An output list would overwrite an input file.
     #[error("{} is an input file and would be overwritten; choose another output file", .0.display())]
     ListOverSource(PathBuf),
-    /// The program's own surroundings failed.
+    /// A local OS error.
     #[error("cannot {action}: {source}")]
     System {
         /// What was tried.
         action: String,
-        /// What the system says.
+        /// The OS error.
         source: io::Error,
     },
-    /// The cluster cannot be reached, or not asked about the table.
+    /// Connecting or a table request failed.
     #[error("{action}: {source}")]
     Cluster {
         /// What was tried.
         action: &'static str,
-        /// What the client says.
+        /// The client's error.
         source: evenkeel_client::Error,
     },
     /// There is no such table.
@@ -142,22 +141,22 @@ pub enum ImportError {
     /// The result cannot be printed.
     #[error(transparent)]
     Print(#[from] PrintError),
-    /// Everything was stopped.
+    /// The import was aborted.
     #[error("stopped, {acknowledged} items were acknowledged: {stop}; running the import again is safe")]
     Stopped {
         /// Items known to be durable.
         acknowledged: u64,
-        /// Why.
+        /// The cause.
         stop: Stop,
     },
-    /// Some lines are no items.
+    /// Some lines are invalid.
     #[error(
         "{bad} bad {} not imported, {acknowledged} items were; correct {} and import the file again, which is safe",
         if *.bad == 1 { "line was" } else { "lines were" },
         if *.bad == 1 { "it" } else { "them" }
     )]
     BadLines {
-        /// Lines reported one by one before.
+        /// Invalid lines, already reported.
         bad: u64,
         /// Items known to be durable.
         acknowledged: u64,
@@ -257,7 +256,7 @@ async fn import(arguments: ImportArguments) -> Result<(), ImportError> {
     report.finish()
 }
 
-/// The table, created where that was asked for, once it is ACTIVE.
+/// Creates the table if requested, and waits until it is ACTIVE.
 async fn open_table(client: &Client, arguments: &ImportArguments) -> Result<TableRow, ImportError> {
     use evenkeel_client::Error;
     let failed = |action| move |source| ImportError::Cluster { action, source };

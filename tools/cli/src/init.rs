@@ -1,4 +1,4 @@
-//! `evenkeel init`: writes what the machines of a cluster need, a directory for each, and says what to do with it.
+//! `evenkeel init`: generates a directory of files per machine, and prints the deployment steps.
 //!
 //! ```text
 //! DIR/cluster.toml       what the cluster is made of; `init --add` reads it
@@ -32,15 +32,15 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What the cluster is made of.
+/// The cluster's topology file.
 const CLUSTER_FILE: &str = "cluster.toml";
 /// The directory of the operator's files.
 const OPERATOR: &str = "operator";
-/// What the secrets of users are sealed under.
+/// The key that encrypts users' secrets.
 const KEY_FILE: &str = "users.key";
 /// Default of `--cores-per-node` in a new cluster.
 const CORES_DEFAULT: u16 = 2;
-/// Why a machine or an API cannot have some names.
+/// The error for a reserved host name.
 const KEPT_FOR_ROLES: &str = "names ending in .evenkeel are reserved for cluster roles";
 
 /// Arguments of `evenkeel init`.
@@ -89,10 +89,10 @@ pub struct InitArguments {
 /// Why the files were not written.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
-    /// The machines do not make a cluster.
+    /// The topology is invalid.
     #[error(transparent)]
     Cluster(#[from] ClusterFault),
-    /// The directory is taken.
+    /// The directory is already in use.
     #[error("{} already holds a cluster; add machines to it with --add, or choose another directory", directory.display())]
     Taken {
         /// The directory.
@@ -103,10 +103,10 @@ pub enum InitError {
     File {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// A file does not hold what it should.
+    /// A file is malformed.
     #[error("{}: {reason}", path.display())]
     Malformed {
         /// The file.
@@ -136,7 +136,7 @@ fn parse_host(text: &str) -> Result<(String, String), &'static str> {
     match host {
         OPERATOR => Err("this name is reserved for the operator's directory"),
         _ if authority::is_role(host) => Err(KEPT_FOR_ROLES),
-        // Nodes must find the machine by it, and its certificate must be able to carry it.
+        // The host must be valid both as an address and in a certificate.
         _ if !is_host(host) || !authority::is_host(host) => {
             Err("expected a host name or IP address, without a port or trailing dot")
         }
@@ -195,7 +195,7 @@ pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
     Ok(print(&(settings.notes + &steps::list(&cluster, &added, directory, !arguments.add)))?)
 }
 
-/// The cluster with the machines that are asked for.
+/// The cluster with the requested machines added.
 fn grown(before: &Cluster, arguments: &InitArguments) -> Result<Cluster, ClusterFault> {
     let mut cluster = before.clone();
     let is_first = before.machines.is_empty();
@@ -210,7 +210,7 @@ fn grown(before: &Cluster, arguments: &InitArguments) -> Result<Cluster, Cluster
     let cores = arguments.cores_per_node.or(model.map(|(_, node)| node.shards)).unwrap_or(CORES_DEFAULT);
     for (host, zone) in &arguments.machines {
         cluster.add_node(host, zone, cores)?;
-        // The router of a machine whose node is replaced goes on.
+        // A machine keeps its router when its node is replaced.
         if are_together && !before.has_router(host) {
             cluster.add_router(host, zone)?;
         }
@@ -243,12 +243,12 @@ impl Files<'_> {
         write(&directory.join("client.toml"), CLIENT_KEYS, &self.cluster.client_file())
     }
 
-    /// Writes what a machine has more than before; `joins` as for [`Cluster::node_file`].
+    /// Writes the files of a machine's new roles; `joins` as for [`Cluster::node_file`].
     fn write_machine(&self, machine: &Machine, joins: Option<Option<u32>>) -> Result<(), InitError> {
         let (host, term) = (machine.host.as_str(), Term::Days(CERTIFICATE_DAYS));
         let directory = self.directory.join(host);
         if let Some(node) = machine.node {
-            // Those of a lost node that ran here are of no use to anybody.
+            // Discard the identity of a lost node that ran here.
             for former in ["node.pem", "node.key"].map(|name| directory.join(name)) {
                 match fs::remove_file(&former) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {

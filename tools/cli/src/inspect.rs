@@ -1,7 +1,7 @@
-//! `evenkeel inspect`: what is in the files of a node that does not run, and whether they are whole.
+//! `evenkeel inspect`: shows and verifies a stopped node's files, read-only.
 //!
-//! Nothing is written. The directory may be that of `evenkeel dev`, of a node, or of one shard. Exit status 0
-//! means that everything looked at is right; with `--verify` that is every byte that matters.
+//! Accepts the directory of `evenkeel dev`, a node or a shard. Exit status 0 means that everything inspected is intact;
+//! `--verify` covers all live data.
 
 mod disk;
 
@@ -40,18 +40,18 @@ pub struct InspectArguments {
     output: Output,
 }
 
-/// Why the files could not be looked at, or what is wrong with them.
+/// Why inspection failed, or what it found.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
-    /// There is no data of a node there.
+    /// The directory has no node data.
     #[error("{} holds no node data; give the directory of `evenkeel dev`, of a node, or of a shard", .0.display())]
     NoData(PathBuf),
     /// A directory or file cannot be read.
     #[error("{}: {source}", path.display())]
     File {
-        /// Which.
+        /// The path.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: std::io::Error,
     },
     /// A node runs on it.
@@ -68,12 +68,12 @@ pub enum InspectError {
     /// Something is wrong with the files.
     #[error("{faults} problems found in {}", data.display())]
     Faults {
-        /// How many.
+        /// Number of problems.
         faults: usize,
-        /// Where.
+        /// The data directory.
         data: PathBuf,
     },
-    /// The program's own surroundings failed.
+    /// A local OS error.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
     /// The result cannot be printed.
@@ -81,7 +81,7 @@ pub enum InspectError {
     Print(#[from] PrintError),
 }
 
-/// Looks at every shard below the directory.
+/// Inspects every shard under the directory.
 ///
 /// # Errors
 /// See [`InspectError`].
@@ -152,7 +152,7 @@ fn look(shard: &Path, verify: bool) -> Result<Inspection, InspectError> {
     found.map_err(|source| InspectError::Device { shard: shard.to_owned(), source })
 }
 
-/// Keeps nodes from starting on the shard, and finds out whether one runs on it.
+/// Locks the shard against nodes. Fails if one is running.
 pub(crate) fn lock(shard: &Path) -> Result<File, InspectError> {
     let path = shard.join(LOCK);
     let failed = |source| InspectError::File { path: path.clone(), source };
@@ -224,7 +224,7 @@ fn line(partition: &Value) -> String {
     shown.collect::<Vec<_>>().join("  ")
 }
 
-/// What is known of each partition: by the inventory, by its tree, and by the log behind it.
+/// Each partition's state, from the manifest, its tree and the WAL tail.
 fn partitions(found: &Inspection, arguments: &InspectArguments) -> Vec<Value> {
     let wanted = |id: u64| arguments.partition.is_none_or(|only| only == id);
     let replayed = found.log.iter().flat_map(|log| &log.partitions);

@@ -1,5 +1,4 @@
-//! What programs rely on: command lines, keys of configuration files and metrics that earlier versions have. Later ones may
-//! add to them, and take nothing away.
+//! Compatibility tests: released command lines, configuration keys and metrics may be extended but never removed.
 
 use crate::Arguments;
 use clap::{Arg, Command, CommandFactory, Parser};

@@ -1,4 +1,4 @@
-//! The machines of a cluster, for the commands that do something there: `evenkeel rollout` and `evenkeel gameday`.
+//! Machine selection for `evenkeel rollout` and `evenkeel gameday`.
 
 use crate::cluster::client_file;
 use crate::output::tell;

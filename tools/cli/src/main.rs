@@ -1,9 +1,8 @@
-//! The `evenkeel` binary: one file a subcommand, and nothing here but the table of them.
+//! The `evenkeel` binary: only the subcommand table, with one file per subcommand.
 //!
-//! `exit.rs` has the exit statuses. Logs go to standard error, at the level that `EVENKEEL_LOG` says (`warn` by default;
-//! `info`, `debug`, or a filter such as `evenkeel_node=debug`); what a program reads goes to standard output. Whoever
-//! reads may go away, as `head` does: what is printed then is lost, and the work goes on to its end, unless the work is
-//! only to read more.
+//! `exit.rs` has the exit statuses. Results go to stdout. Logs go to stderr, filtered by `EVENKEEL_LOG` (default
+//! `warn`; `info`, `debug`, or a filter such as `evenkeel_node=debug`). If stdout closes, as with `head`, output is
+//! discarded and the command completes, unless all that remains is reading.
 
 mod archive;
 mod availability;
@@ -49,7 +48,7 @@ mod versions;
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 
-/// Cores allocate and free by themselves: glibc's arenas cost more (decision 0005).
+/// Cores allocate and free locally, where glibc's arenas cost more (decision 0005).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
     use clap::Command;
 
-    /// Adds the commands and arguments, from this command on, of which nothing is said.
+    /// Recursively collects commands and arguments without help text.
     fn unexplained(command: &Command, above: &str, found: &mut Vec<String>) {
         let name = format!("{above}{}", command.get_name());
         if command.get_about().is_none() {

@@ -1,4 +1,4 @@
-//! `evenkeel metadata`: one metadata server, as its configuration file says, until it is told to stop.
+//! `evenkeel metadata`: runs a metadata server from its configuration file.
 
 use crate::serving::{self, Cluster, Outline, Server, ServingError};
 use clap::Args;
@@ -27,7 +27,7 @@ pub fn run(arguments: &MetadataArguments) -> Result<(), ServingError> {
     serving::run::<MetadataHandle>(&arguments.config, arguments.attached)
 }
 
-// The methods that a server has itself count more than those of the trait, so none of these calls itself.
+// Inherent methods take precedence over trait methods, so these calls do not recurse.
 impl Server for MetadataHandle {
     type Config = MetadataConfig;
     const WAITS_UNTIL: &'static str = "it has loaded the partition map";

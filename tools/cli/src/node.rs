@@ -1,5 +1,4 @@
-//! `evenkeel node`: one storage node, as its configuration file says, until it is told to stop. With a subcommand it
-//! looks after the nodes of a cluster instead (`nodes.rs`).
+//! `evenkeel node`: runs a storage node from its configuration file. Subcommands manage a cluster's nodes (`nodes.rs`).
 
 use crate::cluster::ClusterError;
 use crate::nodes::{self, NodesCommand};
@@ -30,7 +29,7 @@ pub enum NodeCommandError {
     /// The node did not start, or stopped by itself.
     #[error(transparent)]
     Serving(#[from] ServingError),
-    /// The cluster could not be asked.
+    /// A request to the cluster failed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
 }
@@ -54,7 +53,7 @@ pub fn run(arguments: &NodeArguments) -> Result<(), NodeCommandError> {
     Ok(serving::run::<NodeHandle>(file, arguments.attached)?)
 }
 
-// The methods that a node has itself count more than those of the trait, so none of these calls itself.
+// Inherent methods take precedence over trait methods, so these calls do not recurse.
 impl Server for NodeHandle {
     type Config = NodeConfig;
     const WAITS_UNTIL: &'static str = "its WAL is replayed and, if it is new, it has joined the cluster";

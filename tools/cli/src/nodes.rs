@@ -12,9 +12,9 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// How often a node that is being drained is looked at.
+/// Poll interval while draining.
 const DRAIN_LOOKED_AT: Duration = Duration::from_secs(1);
-/// How long nobody may say how it is meanwhile; an election takes less.
+/// How long polls may keep failing; longer than an election.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 
 /// What can be done with the nodes of a cluster.
@@ -83,7 +83,7 @@ pub fn run(command: &NodesCommand) -> Result<(), ClusterError> {
     }
 }
 
-/// Waits until a node has nothing more to give away.
+/// Waits until a node has no replicas left to move.
 async fn until_empty(client: &Client, node: NodeId) -> Result<ClusterState, ClusterError> {
     let style = ProgressStyle::with_template("{bar:30} {pos} of {len} replicas moved");
     // Shown on a terminal only.
@@ -104,7 +104,7 @@ async fn until_empty(client: &Client, node: NodeId) -> Result<ClusterState, Clus
                 news.for_each(|(_, line)| bar.suspend(|| tell(line)));
                 known = now;
             }
-            // The node may have led the catalogue. Then another one does so soon.
+            // The node may have led the catalogue; a new leader follows soon.
             Err(_) if heard.elapsed() < ANSWERED_WITHIN => {}
             Err(error) => return Err(error.into()),
         }
@@ -112,19 +112,18 @@ async fn until_empty(client: &Client, node: NodeId) -> Result<ClusterState, Clus
     }
 }
 
-/// Whether a node is being drained and has copies left. Somebody may have let it keep them after all.
+/// Whether a node is draining and has replicas left. The drain may have been cancelled.
 fn gives_away(node: &NodeState) -> bool {
     node.life == NodeLife::Draining && node.copies > 0
 }
 
-/// Why a node that is being drained still holds something, and for each reason a line for a person. Of what partitions
-/// wait for, nobody says which node it concerns.
+/// What blocks a drain, with a message per reason. Partitions' wait reasons are not attributed to a node.
 fn obstacles(state: &ClusterState, node: &NodeState) -> BTreeMap<String, String> {
     let awaited = awaited(state, node).map(|awaited| {
         let line = kept(node, &awaited);
         (awaited, line)
     });
-    // The beginning of such a line changes with every copy that moves. Others are about tables that are restored.
+    // The prefix of these lines changes as replicas move. Other lines concern table restores.
     let waiting = state.waiting.iter().filter(|line| line.starts_with("partition "));
     let waiting = waiting.filter_map(|line| Some((line.split_once(": ")?.1.to_owned(), line.clone())));
     awaited.into_iter().chain(waiting).collect()
@@ -134,7 +133,7 @@ fn find(state: &ClusterState, node: NodeId) -> Option<&NodeState> {
     state.nodes.iter().find(|present| present.address.id == node)
 }
 
-/// How a node is, in a word or two.
+/// A short label for a node's state.
 pub fn life(node: &NodeState) -> &'static str {
     match node.life {
         NodeLife::Draining if node.copies == 0 => "drained",
@@ -186,7 +185,7 @@ fn list(state: &ClusterState) -> String {
     columns(head, &present(state).map(row).collect::<Vec<_>>())
 }
 
-/// Why nodes that are being drained still hold something: below the list, a line for each reason.
+/// One line per reason that blocks a drain, printed below the list.
 fn held_up(state: &ClusterState) -> String {
     let leaving = state.nodes.iter().filter(|node| gives_away(node));
     let lines: BTreeSet<String> = leaving.flat_map(|node| obstacles(state, node).into_values()).collect();
@@ -207,7 +206,7 @@ fn kept(node: &NodeState, awaited: &str) -> String {
     format!("node {} keeps its {} replicas until {awaited}", node.address.id, node.copies)
 }
 
-/// What becomes of a node whose life was changed.
+/// Describes the effect of a node's state change.
 fn changed(state: &ClusterState, node: &NodeState) -> String {
     let (id, copies) = (node.address.id, node.copies);
     match node.life {

@@ -1,7 +1,6 @@
-//! How a command prints what it found: for a person or for a program.
+//! Command output as text or JSON.
 //!
-//! Whoever reads may have seen enough and have closed the pipe. That is no failure: what is printed is lost, and the
-//! work goes on.
+//! A closed pipe is not an error: output is discarded and the command continues.
 
 use clap::ValueEnum;
 pub use evenkeel_units::{duration::span, size::size};
@@ -14,7 +13,7 @@ use std::io::{self, Write};
 #[error("cannot write to standard output: {0}")]
 pub struct PrintError(io::Error);
 
-/// How to print.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
     /// Human-readable text.
@@ -23,15 +22,15 @@ pub enum Output {
     Json,
 }
 
-/// Prints a result on standard output, text or JSON.
+/// Prints text or JSON to stdout.
 ///
 /// # Errors
-/// What the system says, unless nobody reads any more.
+/// Any OS error except a closed pipe.
 pub fn print(text: &str) -> Result<(), PrintError> {
     print_part(text).map(drop)
 }
 
-/// Prints a part of a long result. Yields whether anybody still reads: if not, the rest need not be found.
+/// Prints part of a long result. Returns false if the pipe is closed, so that the caller can stop.
 ///
 /// # Errors
 /// As [`print()`].
@@ -43,7 +42,7 @@ pub fn print_part(text: &str) -> Result<bool, PrintError> {
     }
 }
 
-/// Prints a result for a program.
+/// Prints a result as JSON.
 ///
 /// # Errors
 /// As [`print()`].
@@ -51,20 +50,18 @@ pub fn print_json(value: &Value) -> Result<(), PrintError> {
     print(&format!("{value}\n"))
 }
 
-/// Prints a line on standard output for whoever runs a server. Nobody need read it, and no disk that a log goes to
-/// has to have room: serving goes on.
+/// Prints a server's status line. Ignores a closed pipe or full disk, so that serving continues.
 pub fn announce(line: impl Display) {
     let mut output = io::stdout().lock();
     let _ = writeln!(output, "{}", without_controls(&line.to_string())).and_then(|()| output.flush());
 }
 
-/// Tells a person something on standard error, if there is anybody.
+/// Prints a message to stderr, ignoring errors.
 pub fn tell(text: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{}", without_controls(&text.to_string()));
 }
 
-/// Control characters of names and items are no commands to a terminal: all but line breaks and tabs are written as
-/// JSON escapes them.
+/// JSON-escapes control characters other than newline and tab, so that data cannot control the terminal.
 fn without_controls(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
@@ -77,13 +74,13 @@ fn without_controls(text: &str) -> String {
     shown
 }
 
-/// Lines of columns as wide as what stands in them; the last one is as long as it likes.
+/// Formats aligned columns; the last is not padded.
 pub fn columns<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     let rows: Vec<&[String]> = rows.iter().map(<[String; N]>::as_slice).collect();
     lines(&head, &rows)
 }
 
-/// The same for columns whose number is not known before. Each row has as many cells as the head.
+/// Like `columns`, for a dynamic column count. Rows must match the header's length.
 pub fn lines(head: &[&str], rows: &[&[String]]) -> String {
     let width =
         |at: usize| rows.iter().map(|row| row[at].chars().count()).chain([head[at].chars().count()]).max();

@@ -1,7 +1,7 @@
-//! `evenkeel partition`: where the copies of partitions are, who leads, and how far each copy is.
+//! `evenkeel partition`: replica placement, leadership and lag.
 //!
-//! Each copy is asked itself; one that cannot be asked says why. `scrub` has copies that differ from most made again,
-//! `recover` has one go on without what it lost, and `release` ends a quarantine; the others change nothing.
+//! Each replica is queried directly, and failures are shown. `scrub` rebuilds replicas that differ from the majority,
+//! `recover` lets one continue despite data loss, and `release` ends a quarantine. The other subcommands are read-only.
 
 mod reference;
 mod release;
@@ -86,7 +86,7 @@ pub enum PartitionError {
     /// The client's configuration cannot be used.
     #[error(transparent)]
     Config(#[from] ClientFileError),
-    /// The cluster said no, or nothing.
+    /// The cluster rejected the request or did not respond.
     #[error(transparent)]
     Cluster(#[from] evenkeel_client::Error),
     /// There is no such table.
@@ -97,7 +97,7 @@ pub enum PartitionError {
     NoPartition {
         /// Its number.
         wanted: PartitionId,
-        /// What there is, for a person.
+        /// A description of the existing partitions.
         present: String,
     },
     /// There is nothing to release.
@@ -114,12 +114,12 @@ pub enum PartitionError {
     /// Replicas differ, or could not be compared; which ones was printed.
     #[error("{count} of {total} partitions differ or could not be fully compared")]
     Scrub {
-        /// How many partitions.
+        /// Affected partitions.
         count: usize,
-        /// Of how many.
+        /// Partitions checked.
         total: usize,
     },
-    /// The program's own surroundings failed.
+    /// A local OS error.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
     /// The result cannot be printed.
@@ -154,7 +154,7 @@ pub fn run(arguments: &PartitionArguments) -> Result<(), PartitionError> {
     })
 }
 
-/// Does something with a connected client.
+/// Runs a closure with a connected client.
 async fn ask(
     config: ClientConfig,
     question: impl AsyncFnOnce(&Client) -> Result<(), PartitionError>,
@@ -213,7 +213,7 @@ fn place(replica: &ReplicaDescription) -> String {
     format!("{}/{}", replica.node, replica.shard)
 }
 
-/// The copy that leads and is sure to, as it says itself.
+/// The replica that reports itself as confirmed leader.
 fn leader(partition: &PartitionDescription) -> Option<(&ReplicaDescription, &ReplicaReport)> {
     let reports =
         partition.replicas.iter().filter_map(|replica| Some((replica, replica.state.as_ref().ok()?)));
@@ -239,7 +239,7 @@ fn list(partitions: &[PartitionDescription]) -> String {
     columns(["PARTITION", "TABLE", "GENERATION", "LEADER", "REPLICAS", "LAG"], &rows)
 }
 
-/// Why copies do not say how far they are, a line for each place.
+/// Why replicas did not report, one line per shard.
 fn away(partitions: &[PartitionDescription]) -> BTreeSet<String> {
     let replicas = partitions.iter().flat_map(|partition| &partition.replicas);
     let line = |replica: &ReplicaDescription| {

@@ -1,7 +1,7 @@
-//! SIGHUP: a server reads its configuration again, takes the values that can change while it runs, and says which others
-//! need a restart.
+//! SIGHUP handling: a server reloads its configuration, applies the reloadable settings, and reports those that need a
+//! restart.
 //!
-//! The system sends the same signal when a terminal is closed. Then the processes that were started there stop.
+//! Closing a terminal also sends SIGHUP; a server started from that terminal then stops.
 
 use crate::telemetry::tell;
 use evenkeel_process::{Changes, ConfigError};
@@ -10,17 +10,17 @@ use std::path::Path;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::Level;
 
-/// SIGHUP, caught from when this is made.
+/// A SIGHUP handler.
 pub struct ReloadSignal {
     signal: Signal,
     has_terminal: bool,
 }
 
 impl ReloadSignal {
-    /// Catches the signal; call it before anything is started that it must not end.
+    /// Installs the handler. Call it before starting anything that SIGHUP must not kill.
     ///
     /// # Errors
-    /// What the system said.
+    /// Any OS error.
     pub fn catch() -> io::Result<ReloadSignal> {
         Ok(ReloadSignal { signal: signal(SignalKind::hangup())?, has_terminal: io::stdin().is_terminal() })
     }
@@ -28,13 +28,13 @@ impl ReloadSignal {
     /// Resolves when the signal arrives: with true if the configuration shall be read again, and with false if the
     /// terminal of this process is gone.
     pub async fn received(&mut self) -> bool {
-        // There is always a next one: the process never stops catching it.
+        // The signal stream never ends.
         let _ = self.signal.recv().await;
         !self.has_terminal || io::stdin().is_terminal()
     }
 }
 
-/// Tells whoever sent the signal what came of it.
+/// Reports the result of a reload.
 pub fn tell_of_reload(file: &Path, changes: Result<Changes, ConfigError>) {
     match changes {
         Ok(changes) => tell(Level::INFO, format_args!("{} reloaded: {changes}", file.display())),

@@ -1,4 +1,4 @@
-//! `evenkeel restore`: makes tables of what an archive holds, one as of a second, or all of a cluster that is lost.
+//! `evenkeel restore`: restores one table to a point in time, or a lost cluster, from an archive.
 
 mod backup;
 mod lost;
@@ -30,7 +30,7 @@ pub use users::{UserArguments, restore_user};
 
 const NS_PER_MS: u64 = 1_000_000;
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// How long nobody may say how far a restore is; an election takes less.
+/// How long progress polls may keep failing; longer than an election.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(60);
 /// How long the archive may take to get the last entries of a table.
 const CUT_WITHIN: Duration = Duration::from_secs(120);
@@ -70,21 +70,21 @@ enum RestoreCommand {
 /// Why something was not restored.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The cluster could not be asked, or said no.
+    /// A request to the cluster failed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// The archive cannot be read.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
-    /// The cluster has given up.
+    /// The cluster aborted the restore.
     #[error("table {table} was not restored: {reason}")]
     Failed {
         /// The table.
         table: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// A table has its items only.
+    /// A table's items were restored, but not its remaining features.
     #[error("its items are restored, but not its stream, TTL or point-in-time recovery: {0}")]
     Bare(Error),
     /// The archive does not reach the requested time.
@@ -206,7 +206,7 @@ fn print_restored(
     Ok(())
 }
 
-/// What makes a table like another one, but for its stream and expiry. A copy has no tags and no protection either.
+/// A restore request modelled on `row`, without stream and TTL. A copy also omits tags and deletion protection.
 fn order(row: &TableRow, is_copy: bool, time: Timestamp, parts: Vec<Part>) -> RestoreTable {
     let (table, settings) = like(row, is_copy);
     let duties = Duties { stream: None, expiry: None, ..kept_duties(row) };
@@ -220,7 +220,7 @@ fn order(row: &TableRow, is_copy: bool, time: Timestamp, parts: Vec<Part>) -> Re
     }
 }
 
-/// What makes a table like another one before it has anything to do but keep items.
+/// The definition and settings of a table like `row`, without table features.
 pub fn like(row: &TableRow, is_copy: bool) -> (CreateTable, SettingsChange) {
     let table = CreateTable {
         name: row.name.clone(),
@@ -237,14 +237,14 @@ pub fn like(row: &TableRow, is_copy: bool) -> (CreateTable, SettingsChange) {
     (table, settings)
 }
 
-/// What a table has to do besides keeping items, without indexes that were being deleted.
+/// A table's features, excluding indexes that were being deleted.
 pub fn kept_duties(row: &TableRow) -> Duties {
     let mut duties = row.duties.clone();
     duties.global.retain(|index| index.status != IndexStatus::Deleting);
     duties
 }
 
-/// Waits until a table that is being restored can be used; yields its row.
+/// Waits until a restoring table is active and returns its row.
 async fn until_active(client: &Client, table: &str) -> Result<TableRow, RestoreError> {
     let style = ProgressStyle::with_template("{prefix}  {bar:30} {bytes} of {total_bytes}  {msg}");
     // Shown on a terminal only.
@@ -260,14 +260,14 @@ async fn until_active(client: &Client, table: &str) -> Result<TableRow, RestoreE
             }
             Ok(_) => heard = Instant::now(),
             Err(Error::TableNotFound { .. }) => {
-                // What was said before may be older than the end.
+                // The last status may predate the end of the restore.
                 let said = client.restoring(table).await.map(|state| state.waits.join("; "));
                 let said = said.unwrap_or_default();
                 let reason =
                     if said.is_empty() { "see the nodes' logs for the cause".to_owned() } else { said };
                 return Err(RestoreError::Failed { table: table.to_owned(), reason });
             }
-            // Who leads the catalogue may be changing.
+            // The catalogue may be electing a leader.
             Err(error) if heard.elapsed() > ANSWERED_WITHIN => return Err(error.into()),
             Err(_) => {}
         }
@@ -289,7 +289,7 @@ mod tests {
     use evenkeel_model::index::{IndexKey, Projection};
     use evenkeel_model::{KeyAttribute, KeySchema, KeyType, TableId};
 
-    /// A table that has everything.
+    /// A table with every feature.
     pub(super) fn table() -> TableRow {
         let index = |name: &str, status| GlobalIndex {
             name: name.to_owned(),

@@ -1,4 +1,4 @@
-//! `evenkeel rollout`: brings a cluster to another version, zone by zone, and back by itself if applications would notice.
+//! `evenkeel rollout`: a zone-by-zone upgrade that rolls back automatically on client-visible impact.
 
 mod events;
 mod finish;
@@ -23,7 +23,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use work::Work;
 
-/// Requests a second of the canary that watches a rollout: each router of five is asked twice.
+/// The rollout canary's requests per second: two for each of five routers.
 const CANARY_PER_SECOND: u32 = 10;
 
 /// Arguments of `evenkeel rollout`.
@@ -67,50 +67,50 @@ pub struct RolloutArguments {
     yes: bool,
 }
 
-/// Why a cluster does not run what it should.
+/// Why a rollout failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RolloutError {
     /// The client's configuration cannot be used.
     #[error(transparent)]
     Config(#[from] ClientFileError),
-    /// The cluster said no, or nothing.
+    /// The cluster rejected the request or did not respond.
     #[error(transparent)]
     Cluster(#[from] evenkeel_client::Error),
     /// The list of machines cannot be used.
     #[error(transparent)]
     Fleet(#[from] FleetError),
-    /// There is no canary to watch it.
+    /// The canary did not start.
     #[error(transparent)]
     Canary(#[from] ConfigError),
-    /// The program's own surroundings failed.
+    /// A local OS error.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] io::Error),
     /// The commands cannot be printed.
     #[error(transparent)]
     Print(#[from] PrintError),
-    /// It does not begin.
+    /// A precondition failed.
     #[error("no machine was changed: {0}")]
     Refused(String),
-    /// Somebody stopped it.
+    /// The operator interrupted it.
     #[error("stopped; to resume, run the same command with --from {0}")]
     Stopped(String),
-    /// It went back by itself.
+    /// It was rolled back.
     #[error("{reason}\nall upgraded machines were rolled back to {}", former.display())]
     Beaten {
-        /// Why.
+        /// The cause.
         reason: String,
-        /// What they run.
+        /// The package that the machines run again.
         former: PathBuf,
     },
-    /// It did not get back.
+    /// The rollback failed.
     #[error("{reason}\nthe rollback is incomplete. Run these commands to finish it:\n{commands}")]
     Stuck {
-        /// Why.
+        /// The cause.
         reason: String,
         /// What an operator must do.
         commands: String,
     },
-    /// The logs stay as they are, or some of them.
+    /// Some or all WALs were not upgraded.
     #[error("{0}")]
     Unfinished(String),
 }
@@ -143,7 +143,7 @@ pub fn run(arguments: &RolloutArguments) -> Result<(), RolloutError> {
     })
 }
 
-/// Brings the machines the next version.
+/// Upgrades the machines.
 async fn bring(arguments: &RolloutArguments, packages: Packages) -> Result<(), RolloutError> {
     if let Some(missing) = [&packages.next, &packages.former].into_iter().find(|package| !package.is_file()) {
         return Err(RolloutError::Refused(format!("{} is not a file", missing.display())));
@@ -166,7 +166,7 @@ async fn bring(arguments: &RolloutArguments, packages: Packages) -> Result<(), R
     done
 }
 
-/// The canary that feels what applications would.
+/// Starts the canary that measures client impact.
 fn canary(arguments: &RolloutArguments, fleet: &Fleet) -> Result<CanaryHandle, RolloutError> {
     let client = ClientFile::read(&arguments.machines.cluster)?;
     let endpoints = arguments.machines.endpoints(fleet);
@@ -175,7 +175,7 @@ fn canary(arguments: &RolloutArguments, fleet: &Fleet) -> Result<CanaryHandle, R
     Ok(evenkeel_canary::start(config)?)
 }
 
-/// Turns true when somebody wants the rollout to stop, or its terminal is gone.
+/// Becomes true on an interrupt or a terminal hangup.
 fn interrupts() -> io::Result<watch::Sender<bool>> {
     let (mut stop, mut hangup) = (StopSignals::catch()?, signal(SignalKind::hangup())?);
     let interrupted = watch::Sender::new(false);

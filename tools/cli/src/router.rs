@@ -1,4 +1,4 @@
-//! `evenkeel router`: one router, as its configuration file says, until it is told to stop.
+//! `evenkeel router`: runs a router from its configuration file.
 
 use crate::doctor;
 use crate::output::announce;
@@ -14,7 +14,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Interval between looks at how the router is.
+/// Health check interval.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Arguments of `evenkeel router`.
@@ -40,7 +40,7 @@ pub enum RouterCommandError {
     /// The router did not start.
     #[error(transparent)]
     Start(#[from] evenkeel_router::StartError),
-    /// Signals or threads could not be had.
+    /// Signal or thread setup failed.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] io::Error),
 }
@@ -84,7 +84,7 @@ pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
         router.shutdown();
         Ok(())
     });
-    // A start that was given up may go on for seconds.
+    // A cancelled startup may run for several more seconds.
     runtime.shutdown_background();
     ended
 }

@@ -1,8 +1,6 @@
-//! What systemd is told of a server that it runs (`Type=notify`): when it is ready, how it is, and that it is
-//! alive.
+//! systemd notifications (`Type=notify`): readiness, status and watchdog.
 //!
-//! A message is one datagram to the socket that `NOTIFY_SOCKET` names, as sd_notify(3) describes. Where nobody has set
-//! that, there is nobody to tell.
+//! Each is one datagram to `NOTIFY_SOCKET`, as in sd_notify(3). If that is unset, nothing is sent.
 
 use crate::telemetry::tell;
 use std::ffi::OsStr;
@@ -12,14 +10,14 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 use tracing::Level;
 
-/// How long a message waits for room.
+/// Send timeout.
 const SENT_WITHIN: Duration = Duration::from_secs(1);
 
-/// Who has started this process, if it wants to hear of it.
+/// The notification socket of the service manager, if any.
 #[derive(Debug)]
 pub struct ServiceManager {
     address: Option<SocketAddr>,
-    /// What it was told last of how the process is.
+    /// The last status sent.
     status: String,
     is_alive: bool,
 }
@@ -38,18 +36,17 @@ impl ServiceManager {
         ServiceManager { address, status: String::new(), is_alive: true }
     }
 
-    /// The process starts, and this is what it waits for.
+    /// Reports what startup is waiting for.
     pub fn starting(&self, waits_until: &str) {
         self.send(&format!("STATUS=starting; waiting until {waits_until}"));
     }
 
-    /// The process does its work from now on.
+    /// Reports readiness.
     pub fn ready(&self) {
         self.send("READY=1");
     }
 
-    /// Tells how the process is. One that does not move on is not called alive; it is ended and started again after
-    /// `WatchdogSec`.
+    /// Reports health. A stalled process sends no watchdog ping, and is restarted after `WatchdogSec`.
     pub fn look(&mut self, moves: Result<(), String>, health: Result<(), String>) {
         if self.address.is_none() {
             return;
@@ -70,7 +67,7 @@ impl ServiceManager {
         }
     }
 
-    /// The process ends in order.
+    /// Reports a graceful shutdown.
     pub fn stopping(&self) {
         self.send("STOPPING=1\nSTATUS=stopping\nWATCHDOG=1");
     }
@@ -125,7 +122,7 @@ mod tests {
         let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         ServiceManager::at(Some(OsStr::new(&format!("@{name}")))).ready();
         assert_eq!(heard(&socket).as_deref(), Some("READY=1"));
-        // Nobody is there, or nobody listens: both are no trouble.
+        // Neither an unset socket nor a missing listener is an error.
         ServiceManager::at(None).ready();
         ServiceManager::at(Some(OsStr::new("/nowhere/notify"))).stopping();
     }

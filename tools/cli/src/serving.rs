@@ -1,5 +1,4 @@
-//! A server that runs in threads of this process, until it is told to stop: a storage node, a metadata server, or a
-//! canary.
+//! The shared process lifecycle of storage nodes, metadata servers and canaries.
 
 mod users;
 
@@ -23,32 +22,32 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 pub use users::Cluster;
 
-/// What a process does with such a server.
+/// A server that runs on threads of this process.
 pub trait Server: Sized + Send + 'static {
-    /// What its file says.
+    /// Its configuration.
     type Config: Send + 'static;
     /// What its start waits for.
     const WAITS_UNTIL: &'static str;
-    /// Interval between checks whether it can do its work.
+    /// Health check interval.
     const LOOK_EVERY: Duration = Duration::from_secs(1);
 
     /// Reads its file, and checks it.
     fn load(file: &Path, overrides: &Overrides) -> Result<Self::Config, ConfigError>;
-    /// What the process has to know before the start.
+    /// The settings needed before startup.
     fn outline(config: &Self::Config) -> Outline;
     /// Returns when it serves. Ends early once `given_up` is true.
     fn start(config: Self::Config, given_up: &AtomicBool) -> Result<Self, NodeError>;
     /// Resolves when it has ended by itself.
     fn ended(&mut self) -> impl Future<Output = ()>;
-    /// Whether it can do its work.
+    /// The health check.
     fn health(&self) -> Result<(), String>;
-    /// Whether its threads move on.
+    /// Its threads' liveness signal.
     fn pulse(&self) -> Arc<Pulse>;
-    /// What operators should know of its certificates.
+    /// The certificate status for operators.
     fn certificate_remark(&self) -> Remark;
-    /// Takes the values that can change while it runs.
+    /// Applies the reloadable settings.
     fn reload(&mut self, new: &Self::Config) -> Result<Changes, ConfigError>;
-    /// Stops it in order.
+    /// Stops it gracefully.
     fn stop(self) -> Result<(), NodeError>;
 }
 
@@ -74,17 +73,17 @@ macro_rules! delegate_to_handle {
 }
 pub(crate) use delegate_to_handle;
 
-/// What a process has to know of its server before the start.
+/// The settings needed before a server starts.
 pub struct Outline {
-    /// How the log is written.
+    /// The log format.
     pub log: LogFormat,
-    /// What the server asks of its machine.
+    /// System requirements.
     pub needs: Needs,
-    /// Where operators may look, if anywhere.
+    /// The admin endpoint's address, if any.
     pub admin: Option<SocketAddr>,
     /// What `/status` says of it.
     pub status: Status,
-    /// Whose users may look.
+    /// The cluster whose users may access the admin endpoint.
     pub cluster: Cluster,
 }
 
@@ -94,20 +93,20 @@ pub enum ServingError {
     /// It did not start, or stopped by itself.
     #[error(transparent)]
     Server(#[from] NodeError),
-    /// The admin endpoint's address cannot be had.
+    /// The admin address cannot be bound.
     #[error("admin.listen: cannot listen on {address}: {source}")]
     Admin {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// Signals or threads could not be had.
+    /// Signal or thread setup failed.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] io::Error),
 }
 
-/// Runs a server by its file until it is told to stop; if `attached`, also until standard input ends.
+/// Runs a server from its configuration file until a stop signal or, if `attached`, EOF on stdin.
 ///
 /// # Errors
 /// See [`ServingError`].
@@ -121,7 +120,7 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
     let following = guard.is_some().then(|| users::follow(file.to_owned(), cluster, known));
     let metrics = telemetry::collect_metrics();
     let shown = Admin { metrics, readiness: readiness.clone(), status: status.clone(), guard };
-    // Made before the endpoint, it outlives the client that the guard asks.
+    // Created before the endpoint, so that it outlives the guard's client.
     let runtime = waiting_runtime()?;
     let admin = admin.map(|listen| open_admin(listen, shown)).transpose()?;
     runtime.block_on(async {
@@ -150,7 +149,7 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
             announce(format_args!("admin: http://{}/metrics", admin.address()));
         }
         if !attached {
-            // What is fatal was said at the start.
+            // Fatal findings were reported at startup.
             doctor::warn(&needs, |finding| !finding.is_fatal());
         }
         let mut look = tokio::time::interval(S::LOOK_EVERY);

@@ -1,24 +1,23 @@
-//! What means "stop in order": two signals and, for a process that another one watches, the end of its standard
-//! input.
+//! Graceful shutdown triggers: SIGINT, SIGTERM and, for a supervised process, EOF on stdin.
 
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// SIGINT and SIGTERM, caught from when this is made.
+/// Handlers for SIGINT and SIGTERM.
 pub struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
-    /// Of a process that is not watched it never says anything.
+    /// Never fires for an unsupervised process.
     input: Option<tokio::sync::oneshot::Receiver<()>>,
 }
 
 impl StopSignals {
-    /// Catches both signals; call it before anything is started that must be stopped in order.
+    /// Installs both handlers. Call it before starting anything that needs a graceful shutdown.
     ///
     /// # Errors
-    /// What the system said.
+    /// Any OS error.
     pub fn catch() -> io::Result<StopSignals> {
         Ok(StopSignals {
             interrupt: signal(SignalKind::interrupt())?,
@@ -27,8 +26,7 @@ impl StopSignals {
         })
     }
 
-    /// The end of standard input counts too, if `attached`: it comes when whoever watches this process wants it
-    /// to stop, and when that is gone itself.
+    /// If `attached`, also stops at EOF on stdin, which means that the supervisor requested a stop or exited.
     #[must_use]
     pub fn and_end_of_input(mut self, attached: bool) -> StopSignals {
         if attached {
@@ -44,11 +42,11 @@ impl StopSignals {
         self
     }
 
-    /// Does what blocks until something has started, beside waiting for signals. One that arrives makes `given_up`
-    /// true, at which the start should end. Yields what came of it, and whether it was given up.
+    /// Runs a blocking startup while waiting for signals. A signal sets `given_up` to cancel it. Returns the result and
+    /// whether it was cancelled.
     ///
     /// # Errors
-    /// The thread for it could not be had.
+    /// If its thread fails.
     pub async fn while_starting<T: Send + 'static>(
         &mut self,
         given_up: Arc<AtomicBool>,
@@ -72,10 +70,10 @@ impl StopSignals {
     }
 }
 
-/// A runtime for waiting: one thread, timers and signals.
+/// A single-threaded runtime for timers and signals.
 ///
 /// # Errors
-/// What the system said.
+/// Any OS error.
 pub fn waiting_runtime() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }

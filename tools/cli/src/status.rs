@@ -1,4 +1,4 @@
-//! `evenkeel status`: how a cluster is, in a few lines. What is as it should be takes one of them.
+//! `evenkeel status`: a short health summary. Whatever is healthy takes one line.
 
 mod archive;
 mod outage;
@@ -16,7 +16,7 @@ use evenkeel_model::{NodeId, NodeLife};
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// From then on the silence of a node is worth knowing, in milliseconds.
+/// A node's missing heartbeats are shown after this many milliseconds.
 const SILENT_MS: u64 = 10_000;
 
 /// Arguments of `evenkeel status`.
@@ -81,14 +81,14 @@ fn text(state: &ClusterState, problems: &Problems) -> String {
     lines.join("\n") + "\n"
 }
 
-/// A node, and what is worth knowing if it is not simply up.
+/// Describes a node, with details unless it is simply up.
 fn described(state: &ClusterState, node: &NodeState) -> String {
     let (id, life_ms) = (node.address.id, node.life_ms.unwrap_or(0));
     match node.life {
         NodeLife::Down => {
             let left_ms = state.replace_after_ms.saturating_sub(life_ms);
             let then = match awaited(state, node) {
-                // Nobody else has what is there.
+                // No other node has its data.
                 _ if node.copies == 0 || has_single_copies(state) => String::new(),
                 Some(awaited) => format!(", replaced once {awaited}"),
                 None if left_ms > 0 => format!(", replaced in {}", span(left_ms)),
@@ -150,7 +150,7 @@ fn endangered(state: &ClusterState, problems: &Problems, partition: &EndangeredP
     format!("  partition {partition}: in-sync replicas {copies}, voters {voters}{missing}")
 }
 
-/// How many partitions lack copies beside those that are named, which have the fewest.
+/// Counts the under-replicated partitions beyond the worst ones, which are listed.
 fn unnamed(state: &ClusterState) -> Option<String> {
     let [none, one, two, _] = state.partitions;
     let more = (none + one + two).saturating_sub(state.endangered.len() as u64);
@@ -158,7 +158,7 @@ fn unnamed(state: &ClusterState) -> Option<String> {
         .then(|| format!("  and {more} more"))
 }
 
-/// A line for each metadata server that answers no look-ups, unless its node is away: that is told already.
+/// One line per metadata server that serves no lookups, unless its node is already reported down.
 fn faulty(state: &ClusterState, servers: &[MetadataReport]) -> String {
     let is_away = |report: &&MetadataReport| {
         let node = report.server.place.map(|place| place.node);

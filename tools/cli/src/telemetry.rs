@@ -1,4 +1,4 @@
-//! Where logs and metrics of the process go: set up once, here, and handed down.
+//! One-time setup of the process's logging and metrics.
 
 use crate::output;
 use evenkeel_process::{LogFormat, MetricsRenderer};
@@ -18,10 +18,10 @@ use tracing_subscriber::registry::LookupSpan;
 /// The variable that chooses what is logged.
 const FILTER_VARIABLE: &str = "EVENKEEL_LOG";
 
-/// Whether the log is JSON. A process has one log, and begins it before it has read its configuration.
+/// Whether to log JSON. Global, because logging starts before the configuration is read.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
-/// Writes each event in the form that is wanted at that moment.
+/// Formats each event in the current log format.
 struct Lines {
     text: Format<Full>,
     json: Format<Json>,
@@ -51,13 +51,13 @@ pub fn log_to_standard_error() {
         .with_env_filter(filter())
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
-        // It would panic where standard error is a pipe that nobody reads any more.
+        // This would panic if stderr is a closed pipe.
         .log_internal_errors(false)
         .map_event_format(lines)
         .init();
 }
 
-/// What is logged: what the variable says, or else warnings and errors.
+/// The log filter from the environment; warnings and errors by default.
 fn filter() -> EnvFilter {
     let usual = || EnvFilter::new("warn");
     let Ok(wanted) = std::env::var(FILTER_VARIABLE) else { return usual() };
@@ -67,33 +67,33 @@ fn filter() -> EnvFilter {
     })
 }
 
-/// Both forms. Spans are left out of JSON: their fields are kept as text.
+/// Both formats. JSON omits spans, whose fields are stored as text.
 fn lines(text: Format<Full>) -> Lines {
     let json = text.clone().json().flatten_event(true).with_current_span(false).with_span_list(false);
     Lines { text, json }
 }
 
-/// From now on the log has this form.
+/// Switches the log format.
 pub fn log_as(format: LogFormat) {
     IS_JSON.store(format == LogFormat::Json, Ordering::Relaxed);
 }
 
-/// Tells whoever runs this process something, whatever is logged. If the log is JSON, this is an object of it too.
+/// Prints an operator message regardless of the filter, as a JSON object if the log is JSON.
 pub fn tell(level: Level, text: impl fmt::Display) {
     if !IS_JSON.load(Ordering::Relaxed) {
         return output::tell(text);
     }
     let mut timestamp = String::new();
-    // Text takes whatever is written to it.
+    // Writing to a string cannot fail.
     let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
     let (level, message) = (level.to_string(), text.to_string());
     output::tell(json!({ "timestamp": timestamp, "level": level, "message": message }));
 }
 
-/// Collects the metrics of the process and yields what renders them as Prometheus text.
+/// Installs the metrics recorder and returns its Prometheus renderer.
 ///
 /// # Panics
-/// If called twice: there is one recorder a process.
+/// If called twice: there is one recorder per process.
 pub fn collect_metrics() -> MetricsRenderer {
     let recorder = PrometheusBuilder::new().build_recorder();
     let handle = recorder.handle();

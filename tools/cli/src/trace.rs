@@ -1,4 +1,4 @@
-//! `evenkeel trace`: what has happened to one request, from the router to the disks.
+//! `evenkeel trace`: one request's trace, from the router to the disks.
 
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, PrintError, columns, print, print_json, tell};
@@ -21,7 +21,7 @@ pub struct TraceArguments {
 /// Why there is nothing to show.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
-    /// The nodes could not be asked.
+    /// The nodes could not be queried.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// None of them knows the request.
@@ -60,7 +60,7 @@ pub fn run(arguments: &TraceArguments) -> Result<(), TraceError> {
     Ok(())
 }
 
-/// Names the nodes that did not answer, but not those that are gone for good.
+/// Reports nodes that did not respond, except removed ones.
 async fn tell_of_silent(client: &Client, found: &FoundTrace) {
     if found.silent.is_empty() {
         return;
@@ -72,7 +72,7 @@ async fn tell_of_silent(client: &Client, found: &FoundTrace) {
     }
 }
 
-/// A line for each step; the times of each process count from when the request came to it.
+/// One line per step. Times are relative to the request's arrival at each process.
 fn text(parts: &[TracePart]) -> String {
     let rows = parts.iter().flat_map(|part| {
         part.steps.iter().enumerate().map(|(at, step)| {

@@ -1,7 +1,7 @@
-//! `evenkeel user`: who may use the DynamoDB API, with which access keys, and for what.
+//! `evenkeel user`: manages API users, access keys and permissions.
 //!
-//! Secrets are made here and sealed under the key file before they leave; they are shown once and are
-//! nowhere else in the clear.
+//! Secrets are generated locally and encrypted with the key file before they are sent. They are shown once and never
+//! stored in plaintext.
 
 use crate::cluster::client_file;
 use crate::output::{self, Output, PrintError};
@@ -117,16 +117,16 @@ pub enum UserError {
         .0.display()
     )]
     WrongKeyFile(PathBuf),
-    /// The cluster said no, or nothing.
+    /// The cluster rejected the request or did not respond.
     #[error(transparent)]
     Cluster(#[from] evenkeel_client::Error),
     /// There is no such user.
     #[error("user {0} does not exist")]
     NotFound(String),
-    /// The rights that were given are none.
+    /// The permissions are invalid.
     #[error(transparent)]
     Rights(#[from] RightsError),
-    /// The program's own surroundings failed.
+    /// A local OS error.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
     /// The result cannot be printed.
@@ -203,7 +203,7 @@ async fn carry_out(arguments: &UserArguments, client: &Client) -> Result<Vec<Val
     }
 }
 
-/// A word that gives rights.
+/// Validates a permission argument.
 fn right(word: &str) -> Result<String, RightsError> {
     Rights::parse([word]).map(|_| word.to_owned())
 }
@@ -263,7 +263,7 @@ pub fn read_key_file(given: Option<&Path>, client_file: &Path) -> Result<(PathBu
     Ok((file, key))
 }
 
-/// Whether a key opens some secret of these users, or they have none. While a key file is replaced, two keys qualify.
+/// Whether a key decrypts any of these users' secrets, or they have none. During key rotation, two keys qualify.
 pub fn is_key_of(key: &SealingKey, users: &[UserRow]) -> bool {
     let opens = |user: &UserRow| {
         user.keys.iter().any(|row| open_secret(key, &user.name, &row.id, &row.sealed_secret).is_ok())

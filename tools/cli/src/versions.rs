@@ -1,4 +1,4 @@
-//! `evenkeel node versions`: which program each node runs, and which versions it speaks with the others.
+//! `evenkeel node versions`: each node's build and protocol versions.
 
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, columns, print, print_json};
@@ -44,7 +44,7 @@ fn text(nodes: &[NodeVersions]) -> String {
     text + &waiting(nodes).unwrap_or_default()
 }
 
-/// Which logs wait for an order, if every node runs this program.
+/// The WALs that await a format upgrade, if every node runs this build.
 fn waiting(nodes: &[NodeVersions]) -> Option<String> {
     let is_done = nodes.iter().all(|node| {
         node.versions.as_ref().is_ok_and(|versions| versions.program == env!("CARGO_PKG_VERSION"))
@@ -64,7 +64,7 @@ fn answers(nodes: &[NodeVersions]) -> impl Iterator<Item = &Versions> {
     nodes.iter().filter_map(|node| node.versions.as_ref().ok())
 }
 
-/// The versions that are read, in the space of a column.
+/// Formats the range of readable versions for a column.
 fn range(spoken: Spoken) -> String {
     let Spoken { lowest, highest, .. } = spoken;
     if lowest == highest { lowest.to_string() } else { format!("{lowest}-{highest}") }

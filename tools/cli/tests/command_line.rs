@@ -1,4 +1,4 @@
-//! The command line of the `evenkeel` binary: exit codes, and where what it says goes.
+//! Exit codes and output streams of the `evenkeel` binary.
 
 use std::process::{Command, Output};
 

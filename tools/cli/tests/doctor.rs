@@ -1,4 +1,4 @@
-//! `evenkeel doctor` finds what is planted, and a process that cannot start says the same.
+//! `evenkeel doctor` detects injected problems, and a process that fails to start reports the same.
 
 use serde_json::Value;
 use std::path::Path;
@@ -43,7 +43,7 @@ const ROUTER: &str = r#"
     key = "router.key"
 "#;
 
-/// Runs the binary in a directory, after this line of a shell.
+/// Runs the binary in a directory, after the shell command `before`.
 fn evenkeel(directory: &Path, before: &str, arguments: &[&str]) -> Output {
     let script = format!("{before} && exec \"$0\" \"$@\"");
     let mut command = Command::new("sh");
@@ -64,7 +64,7 @@ fn find<'a>(found: &'a [Value], subject: &str) -> Option<&'a Value> {
     found.iter().find(|finding| finding["subject"] == subject)
 }
 
-/// A finding as logs and errors say it.
+/// A finding as it appears in logs and errors.
 fn sentences(finding: &Value) -> String {
     let [subject, measured, consequence, remedy] = ["subject", "measured", "consequence", "remedy"]
         .map(|part| finding[part].as_str().unwrap_or_else(|| panic!("{part} of {finding}")));

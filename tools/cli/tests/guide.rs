@@ -1,5 +1,5 @@
-//! The commands in the pages for operators: the program knows each of them, with all its flags. Whether those of
-//! docs/operations.md do what the page says is for `cargo xtask long guide`, which takes machines and minutes.
+//! Checks that all commands and flags in the operator pages exist. `cargo xtask long guide` tests the behaviour of
+//! those in docs/operations.md, which takes machines and minutes.
 
 use std::path::Path;
 use std::process::Command;
@@ -40,7 +40,7 @@ fn the_program_knows_every_command_of_the_pages_for_operators() {
         let calls: Vec<_> = lines(&text).filter_map(arguments).collect();
         assert!(calls.len() > 1, "{page}");
         for call in calls {
-            // Whatever stands before this flag is read first, and refused if it is unknown.
+            // Arguments before `--help` are parsed first, and rejected if unknown.
             let output = Command::new(env!("CARGO_BIN_EXE_evenkeel")).args(&call).arg("--help").output();
             let output = output.expect("the binary starts");
             assert!(output.status.success(), "{page}: {call:?}: {}", String::from_utf8_lossy(&output.stderr));

@@ -1,4 +1,4 @@
-//! docs/load.md and `evenkeel bench`: each has the flags that the other names.
+//! Checks that docs/load.md and `evenkeel bench` have the same flags.
 
 use std::collections::BTreeSet;
 use std::process::Command;

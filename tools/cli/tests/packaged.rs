@@ -41,7 +41,7 @@ fn every_command_has_a_manual_page() {
     let directory = tempfile::tempdir().expect("there is room");
     let pages = directory.path().join("man1");
     assert_eq!(said(&["manual", pages.to_str().expect("text")]), "");
-    // Without the escapes of the format.
+    // Strip roff escapes.
     let page = |name: &str| std::fs::read_to_string(pages.join(name)).unwrap_or_default().replace('\\', "");
     assert!(page("evenkeel.1").contains("evenkeel-router(1)"), "{}", page("evenkeel.1"));
     assert!(page("evenkeel-node.1").contains("exits with status 3"), "{}", page("evenkeel-node.1"));

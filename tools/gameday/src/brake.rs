@@ -1,4 +1,4 @@
-//! The brake: when a game day ends early, because applications would notice.
+//! The abort condition, which ends a game day early on client-visible impact.
 
 use crate::workload::Felt;
 use serde::Deserialize;
@@ -7,13 +7,13 @@ use std::time::Duration;
 /// Longest time over which lost requests are counted.
 const SECONDS_MAX: u32 = 600;
 
-/// How much the clients of a game day may lose.
+/// The tolerated failure rate of a game day's clients.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Brake {
-    /// Per cent of their requests …
+    /// Maximum percentage of failed requests.
     pub lost: f64,
-    /// … over so many seconds.
+    /// The window length.
     pub seconds: u32,
 }
 
@@ -24,10 +24,10 @@ impl Default for Brake {
 }
 
 impl Brake {
-    /// Finds out whether the values make sense.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// Which one does not.
+    /// A description of the invalid one.
     pub fn check(&self) -> Result<(), String> {
         if !(0.0..=100.0).contains(&self.lost) {
             return Err("abort.lost must be between 0 and 100 percent".to_owned());
@@ -38,7 +38,7 @@ impl Brake {
         Ok(())
     }
 
-    /// Why everything has to be undone now, if it has. `felt` is in the order in which operations ended.
+    /// The reason to abort now, if any. `felt` is in completion order.
     pub fn pulled_by(&self, felt: &[Felt], now: Duration) -> Option<String> {
         let since = now.saturating_sub(Duration::from_secs(self.seconds.into()));
         let (mut all, mut lost) = (0u32, 0u32);

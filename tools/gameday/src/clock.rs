@@ -1,18 +1,18 @@
-//! The time of a run.
+//! A run's clock.
 
 use std::time::{Duration, Instant};
 
-/// The time since a run began, the same for everything in it.
+/// A shared clock, relative to the start of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock(Instant);
 
 impl Clock {
-    /// A run begins.
+    /// Starts the clock.
     pub fn start() -> Clock {
         Clock(Instant::now())
     }
 
-    /// Now.
+    /// Time since the start.
     pub fn now(&self) -> Duration {
         self.0.elapsed()
     }

@@ -1,4 +1,4 @@
-//! A game day while it goes on: faults begin and end, and the brake is ready.
+//! The game day's main loop: injects and reverts faults, and checks the abort condition.
 
 mod ending;
 
@@ -21,15 +21,15 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
 const TICK: Duration = Duration::from_secs(1);
-/// A machine ends its fault by itself so long after it should have been told to.
+/// A machine reverts its fault itself this long after the planned end.
 const GRACE: Duration = Duration::from_secs(60);
-/// How long an attempt over HTTP may take: longer than it takes until another copy leads.
+/// Timeout per HTTP attempt; longer than a failover.
 const HTTP_PATIENCE: Duration = Duration::from_secs(3);
 const EVENT_TOLD_WITHIN: Duration = Duration::from_secs(2);
-/// Operations a second on one key, which the judge can still search through.
+/// Operations per second and key that the checker can still search.
 const OF_KEY_PER_SECOND: u32 = 30;
 
-/// A game day that goes on.
+/// A running game day.
 pub struct Course<'a> {
     day: &'a Day,
     say: &'a dyn Fn(&str),
@@ -40,13 +40,13 @@ pub struct Course<'a> {
     natives: Vec<Native>,
     canary: Rc<CanaryHandle>,
     clients: Vec<JoinHandle<()>>,
-    /// Tasks that look, and end with the day.
+    /// Monitoring tasks, stopped at the end.
     looking: Vec<JoinHandle<()>>,
     /// The commands of each fault.
     steps: Vec<Vec<Step>>,
-    /// The faults that last.
+    /// Active faults.
     pub faults: Faults,
-    /// The numbers of faults that are still to come.
+    /// Indexes of pending faults.
     waiting: Vec<usize>,
     /// Faults that have begun.
     begun: Vec<Begun>,
@@ -64,7 +64,7 @@ struct Begun {
 }
 
 impl<'a> Course<'a> {
-    /// Clients begin to ask, and everybody begins to look.
+    /// Starts the clients and the monitors.
     pub async fn begin(
         day: &'a Day,
         ground: Ground,
@@ -109,7 +109,7 @@ impl<'a> Course<'a> {
         (self.say)(&format!("{}  {text}", shown(self.clock.now())));
     }
 
-    /// Something does not go as planned.
+    /// Records a deviation from the plan.
     pub fn trouble(&mut self, text: String) {
         self.say(&text);
         self.seen.troubles.push(text);
@@ -119,7 +119,7 @@ impl<'a> Course<'a> {
         &self.natives[0].client
     }
 
-    /// Tells the cluster of a fault, or of the day, so that whoever is called knows why. It may be unable to hear.
+    /// Records a fault or the game day as a cluster event, to explain alarms. Best effort.
     async fn tell(&self, from_s: u64, until_s: Option<u64>, fault: Option<&Fault>) {
         let text = fault.map_or("game day".to_owned(), |fault| format!("game day: {}", fault.text));
         let event = EventRow::new(EventKind::Gameday, from_s, until_s, &text);
@@ -129,14 +129,14 @@ impl<'a> Course<'a> {
         }
     }
 
-    /// Tells the cluster that a fault is over, so that nobody takes it for the cause of what comes later.
+    /// Closes a fault's event, so that later alarms are not attributed to it.
     async fn tell_end(&self, one: &Begun) {
         let ended = one.ended.unwrap_or(one.due);
         let [from_s, until_s] = [one.from, ended].map(|at| self.began_s + at.as_secs());
         self.tell(from_s, Some(until_s), Some(&self.day.plan.faults[one.number])).await;
     }
 
-    /// Goes on until the day is over. Yields why the brake was pulled, if it was.
+    /// Runs to the end. Returns the abort reason, if any.
     pub async fn go_on(&mut self, interrupted: &mut impl AsyncFnMut()) -> Option<String> {
         loop {
             tokio::select! {
@@ -155,7 +155,7 @@ impl<'a> Course<'a> {
         }
     }
 
-    /// What applications would notice, if there is anything.
+    /// The client-visible impact, if any.
     fn wrong(&self) -> Option<String> {
         let noticed = self.canary.noticed(Duration::from_secs(self.day.plan.brake.seconds.into()));
         if noticed.wrong > 0 {
@@ -167,13 +167,13 @@ impl<'a> Course<'a> {
         self.day.plan.brake.pulled_by(&self.record.felt.borrow(), self.clock.now())
     }
 
-    /// Faults that last, as they are planned.
+    /// Plan entries of the active faults.
     fn lasting(&self) -> impl Iterator<Item = &Fault> {
         let lasting = self.begun.iter().filter(|one| one.ended.is_none());
         lasting.map(move |one| &self.day.plan.faults[one.number])
     }
 
-    /// Ends and begins what is due.
+    /// Reverts and injects the faults that are due.
     async fn tick(&mut self) -> Result<(), String> {
         let now = self.clock.now();
         let is_over = |one: &Begun| one.ended.is_none() && one.due <= now;
@@ -198,7 +198,7 @@ impl<'a> Course<'a> {
         Ok(())
     }
 
-    /// A fault waits until there are three copies of everything again, and until no other zone suffers.
+    /// A fault waits for full replication, and until no other zone has a fault.
     fn can_begin(&self, fault: &Fault) -> bool {
         let Some(zone) = fault.zone() else { return true };
         let mut hit = self.lasting().filter_map(Fault::zone).peekable();
@@ -222,18 +222,18 @@ impl<'a> Course<'a> {
         begun.map_err(|error| format!("cannot inject {}: {error}", fault.text))
     }
 
-    /// Has the clients ask as much as the plan says for this moment.
+    /// Sets the client load that the plan specifies for now.
     fn set_load(&self) {
         let load = self.lasting().fold(self.day.plan.load, |sum, fault| sum + fault.per_second);
         self.record.habits.set(habits(&self.day.plan, load, self.clients.len()));
     }
 }
 
-/// How busy so many clients are, for this many requests a second of all together.
+/// Client settings for a total of `load` requests per second.
 fn habits(plan: &Plan, load: u32, clients: usize) -> Habits {
     let partitions = (clients / CLIENTS).max(1) as u32;
     let keys = plan.load_max().div_ceil(partitions * OF_KEY_PER_SECOND) as usize;
-    // They think half as long on average.
+    // The mean think time is half the maximum.
     let thinks_ms_max = 2 * 1000 * clients as u64 / u64::from(load);
     Habits { keys: keys.max(Habits::default().keys), thinks_ms_max: thinks_ms_max.max(1) }
 }

@@ -1,4 +1,4 @@
-//! A game day from its beginning to its end.
+//! Runs a game day from start to finish.
 
 use crate::course::Course;
 use crate::ground::Ground;
@@ -13,9 +13,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// What a game day needs.
+/// A game day's inputs.
 pub struct Day {
-    /// What goes wrong, and when.
+    /// The fault schedule.
     pub plan: Plan,
     /// The machines of the cluster.
     pub fleet: Rc<Fleet>,
@@ -23,30 +23,30 @@ pub struct Day {
     pub client: PathBuf,
     /// URLs of the API.
     pub endpoints: Vec<String>,
-    /// Authorities that the API's certificate must come from; by default that of the cluster.
+    /// CAs for the API's certificate. Default: the cluster's CA.
     pub authorities: Option<PathBuf>,
     /// The directory for the report.
     pub out: PathBuf,
 }
 
-/// Why a game day did not go well.
+/// Why a game day failed.
 #[derive(Debug, thiserror::Error)]
 pub enum GamedayError {
-    /// Something stands in its way.
+    /// A precondition failed.
     #[error("no fault was injected: {0}")]
     Refused(String),
-    /// Somebody did not wait until everything was undone.
+    /// It was interrupted before all faults were reverted.
     #[error("these faults are still active:\n{}", .0.join("\n"))]
     Abandoned(Vec<String>),
     /// The report cannot be written.
     #[error("the report cannot be written to {}: {reason}", directory.display())]
     Unwritten {
-        /// Where.
+        /// The output directory.
         directory: PathBuf,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Something was found.
+    /// The report has findings.
     #[error("the game day failed, for {count} {}", if *.count == 1 { "reason" } else { "reasons" })]
     NotPassed {
         /// How many findings there are.
@@ -54,9 +54,8 @@ pub enum GamedayError {
     },
 }
 
-/// Goes through a game day, inside a [`LocalSet`](tokio::task::LocalSet). `say` gets lines for whoever waits for it.
-/// `interrupted` ends when somebody wants it to stop: the first time everything is undone, the second time it ends at
-/// once.
+/// Runs a game day inside a [`LocalSet`](tokio::task::LocalSet). `say` receives progress lines. `interrupted` completes
+/// on each interrupt: the first reverts all faults, the second exits immediately.
 ///
 /// # Errors
 /// See [`GamedayError`].

@@ -1,7 +1,6 @@
-//! The faults that last, and how they end.
+//! Active faults and their reversal.
 //!
-//! Every machine knows from the beginning how to undo what is done to it, and does so by itself if nobody comes back. The
-//! exception is one that was turned off.
+//! Each machine gets the undo command up front and runs it itself after a timeout, unless it was powered off.
 
 use crate::steps::Step;
 use evenkeel_machines::{Begun, Fleet, FleetError, Machine};
@@ -15,18 +14,18 @@ use tokio::time::sleep;
 const AT_ONCE: usize = 16;
 /// How long a command may take.
 const DONE_WITHIN: Duration = Duration::from_secs(60);
-/// How often it is tried to undo something, and the pauses between.
+/// Undo attempts, and the pause between them.
 const TRIES: usize = 3;
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// All faults that last.
+/// All active faults.
 pub struct Faults {
     fleet: Rc<Fleet>,
     /// In the order in which they began.
     lasting: Vec<Lasting>,
 }
 
-/// Something that lasts on one machine.
+/// An active fault on one machine.
 struct Lasting {
     /// The number of its fault.
     fault: usize,
@@ -35,26 +34,26 @@ struct Lasting {
     until_unix_ms: u64,
 }
 
-/// How something is undone.
+/// How a fault is reverted.
 enum Way {
-    /// The machine is about to undo it by itself.
+    /// The machine has an undo timer.
     Marked(Begun),
-    /// It may be: the command that should have begun it has failed.
+    /// On the machine, in case the failed injection command took effect.
     There(Machine, String),
-    /// From here.
+    /// By a local command.
     Here(Machine, String),
 }
 
 impl Faults {
-    /// None lasts yet.
+    /// Creates an empty set.
     pub fn new(fleet: Rc<Fleet>) -> Faults {
         Faults { fleet, lasting: Vec::new() }
     }
 
-    /// Begins the fault of this number. After `at_most` it ends by itself.
+    /// Injects a fault, which reverts itself after `at_most`.
     ///
     /// # Errors
-    /// A command has failed. What it has done lasts until it is undone, as does the rest.
+    /// If a command fails. Its effects, like the others', remain until reverted.
     pub async fn begin(&mut self, fault: usize, steps: &[Step], at_most: Duration) -> Result<(), FleetError> {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let until_unix_ms = (since_1970 + at_most).as_millis() as u64;
@@ -74,10 +73,10 @@ impl Faults {
         Ok(())
     }
 
-    /// Ends the fault of this number.
+    /// Reverts a fault.
     ///
     /// # Errors
-    /// Something could not be undone; it still lasts.
+    /// If part of it remains active.
     pub async fn end(&mut self, fault: usize) -> Result<(), FleetError> {
         let own = self.lasting.iter().filter(|lasting| lasting.fault == fault);
         let ways: Vec<Rc<Way>> = own.map(|lasting| Rc::clone(&lasting.way)).collect();
@@ -95,21 +94,21 @@ impl Faults {
         failed.map_or(Ok(()), Err)
     }
 
-    /// Ends all of them, the last one first. [`Faults::still`] tells what could not be undone.
+    /// Reverts all faults in reverse order. [`Faults::still`] lists what remains.
     pub async fn end_all(&mut self) {
         let mut numbers: Vec<usize> = self.lasting.iter().rev().map(|lasting| lasting.fault).collect();
         numbers.dedup();
         for fault in numbers {
-            // It still lasts then, and is told.
+            // On failure the fault stays active and is reported.
             let _ = self.end(fault).await;
         }
     }
 
-    /// What lasts, a line for each machine: until when, and the command that undoes it.
+    /// One line per affected machine: the fault's expiry and its undo command.
     pub fn still(&self) -> Vec<String> {
         let line = |Lasting { way, until_unix_ms, .. }: &Lasting| match &**way {
             Way::Marked(Begun { machine, undo, .. }) | Way::There(machine, undo) => {
-                // Dates have no seconds.
+                // Round up, because dates omit seconds.
                 let until = date(until_unix_ms + 59_999);
                 let now = self.fleet.line(machine, undo, None).unwrap_or_else(|_| undo.clone());
                 format!("{} until {until}; to undo it now: {now}", machine.host)
@@ -159,7 +158,7 @@ mod tests {
         Machine { host: "db1".to_owned(), zone: "a".to_owned(), node: Some(1), units }
     }
 
-    /// A machine that is a shell here.
+    /// A machine simulated by a local shell.
     fn fleet(directory: &Path) -> Rc<Fleet> {
         let file = directory.join("machines.toml");
         let text = "reach = [\"sh\", \"-c\"]\ndata = \"/nowhere\"\n\n[[machines]]\nhost = \"db1\"\nzone = \"a\"\n\
@@ -204,7 +203,7 @@ mod tests {
             faults.begin(0, &steps, Duration::from_secs(1)).await.unwrap();
         };
         LocalSet::new().run_until(begun).await;
-        // Whoever began it is gone.
+        // The injector is gone.
         while fault.exists() {
             sleep(Duration::from_millis(20)).await;
         }

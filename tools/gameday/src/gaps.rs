@@ -1,14 +1,14 @@
-//! How available writes were: successes in each second, and the longest times without any.
+//! Write availability: successes per second, and the longest gaps.
 
 use crate::workload::Success;
 use evenkeel_report::pace;
 use std::fmt;
 use std::time::Duration;
 
-/// Something that went wrong for a while.
+/// The period of a fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Span {
-    /// When it began, since the run did.
+    /// Start time, relative to the run.
     pub from: Duration,
     /// When it ended.
     pub until: Duration,
@@ -34,7 +34,7 @@ pub struct Gap {
 pub struct Gaps {
     /// Successful writes of each second.
     pub per_second: Vec<u64>,
-    /// The longest gap of any write.
+    /// The longest gap across all partitions combined.
     pub of_all: Gap,
     /// The longest gap of the writes of one partition.
     pub of_one: Gap,

@@ -1,4 +1,4 @@
-//! What a game day finds before anything goes wrong: a cluster that is well, or a reason not to begin.
+//! Preflight checks and setup of a game day.
 
 use crate::day::Day;
 use crate::steps::Addresses;
@@ -23,14 +23,14 @@ use tokio::time::sleep;
 
 /// The user of the API whose access key the clients have.
 const USER: &str = "gameday";
-/// What signatures are for. Routers take any region.
+/// The signing region. Routers accept any.
 const REGION: &str = "us-east-1";
-/// Requests a second of the canary.
+/// The canary's requests per second.
 const CANARY_PER_SECOND: u32 = 5;
-/// How long the canary must have been well, and how long that may take.
+/// How long the canary must be healthy, and the timeout for that.
 const WELL_FOR: Duration = Duration::from_secs(10);
 const WELL_WITHIN: Duration = Duration::from_secs(60);
-/// What it must have asked meanwhile: half of what it should.
+/// Minimum probes in that time: half the expected number.
 const ASKED_MIN: u64 = CANARY_PER_SECOND as u64 * WELL_FOR.as_secs() / 2;
 /// How long routers may take until they know a new user.
 const KNOWN_WITHIN: Duration = Duration::from_secs(30);
@@ -45,15 +45,15 @@ pub struct Ground {
     pub routers: Vec<Endpoint>,
     /// The partitions of the table that the clients write.
     pub ranges: Ranges,
-    /// A canary that is well.
+    /// A healthy canary.
     pub canary: Rc<CanaryHandle>,
 }
 
 impl Ground {
-    /// Looks whether everything is well, and makes what the clients need.
+    /// Checks the cluster's health and sets up the clients.
     ///
     /// # Errors
-    /// What stands in the way.
+    /// The failed precondition.
     pub async fn survey(day: &Day, addresses: &Addresses, now_s: u64) -> Result<Ground, String> {
         let file = ClientFile::read(&day.client).map_err(said)?;
         let clients = connect(day).await?;
@@ -101,7 +101,7 @@ async fn connect(day: &Day) -> Result<Vec<Client>, String> {
     workload::natives(&config, &day.fleet.zones()).await.map_err(said)
 }
 
-/// A day that went wrong has left its table, so that somebody can look at it.
+/// A failed game day leaves its table behind for investigation.
 async fn refuse_remains(client: &Client) -> Result<(), String> {
     match client.describe_table(GAMEDAY_TABLE).await {
         Err(Error::TableNotFound { .. }) => Ok(()),
@@ -124,7 +124,7 @@ async fn access_key(client: &Client, file: &ClientFile) -> Result<Option<AccessK
     key.map(Some).map_err(said)
 }
 
-/// All addresses that the endpoints lead to. Each must answer.
+/// Resolves the endpoints to routers, all of which must respond.
 async fn routers(
     day: &Day,
     addresses: &Addresses,
@@ -159,7 +159,7 @@ async fn routers(
     Ok(in_turn(routers, zone))
 }
 
-/// Orders routers so that the next one is in another zone if possible: whoever cannot use one of them asks the next.
+/// Interleaves routers by zone, because clients fail over to the next one.
 fn in_turn<'a, T>(
     mut routers: Vec<(SocketAddr, T)>,
     zone: impl Fn(&SocketAddr) -> Option<&'a str>,

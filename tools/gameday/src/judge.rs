@@ -1,5 +1,4 @@
-//! Whether a correct store could have shown the clients what they saw: the checkers of the simulator, on a history
-//! of real processes.
+//! Runs the simulator's consistency checkers on a history from real processes.
 
 use evenkeel_history::{
     Consistency, History, Limits, Operation, Outcome, Request, Verdict, check, final_state, lines, reads,
@@ -8,13 +7,13 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-/// Most operations of a key that are shown to a person.
+/// Maximum operations shown per key.
 const SHOWN_MAX: usize = 40;
 
-/// What is wrong with a history.
+/// A consistency violation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// What, with the operations that show it.
+    /// The description, with the offending operations.
     pub what: String,
     /// On which key.
     pub key: String,
@@ -46,7 +45,7 @@ pub fn judge(history: &History) -> Vec<Violation> {
     found
 }
 
-/// Whether anybody knows what a key held after a write. Whoever leaves early has not read all of them.
+/// Whether the key was read after a write. An abandoned run skips some final reads.
 fn is_read_after(history: &History, write: &Operation) -> bool {
     let is_read = |operation: &Operation| {
         let is_strong = operation.request == Request::Get { consistency: Consistency::Strong };
@@ -70,7 +69,7 @@ pub fn operations_of(history: &History, key: &str) -> Vec<String> {
     all.iter().skip(all.len().saturating_sub(SHOWN_MAX)).map(line).collect()
 }
 
-/// Writes a history where a person can look at it.
+/// Saves a history for inspection.
 ///
 /// # Errors
 /// If the file cannot be written.

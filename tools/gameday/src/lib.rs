@@ -1,7 +1,7 @@
-//! Game days: faults from a plan on a cluster that somebody runs, clients that feel them, judges of what those clients saw,
-//! a brake, and a report.
+//! Game days: planned fault injection on a live cluster, with client load, consistency checkers, an abort condition and
+//! a report.
 //!
-//! This crate knows nothing of the namespaces and machines of tests.
+//! This crate is independent of the tests' namespaces and machines.
 
 mod brake;
 mod clock;
@@ -26,7 +26,7 @@ pub use plan::Plan;
 pub use random::Random;
 pub use steps::{Addresses, rehearse};
 
-/// An error in words.
+/// Formats an error.
 fn said(error: impl std::fmt::Display) -> String {
     error.to_string()
 }

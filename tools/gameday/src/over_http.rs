@@ -1,4 +1,4 @@
-//! Requests over HTTP, by routers, as applications make them: with the retries of an AWS SDK.
+//! HTTP requests through routers, with AWS SDK retry behaviour.
 
 use crate::Random;
 use crate::workload::{Asker, FILLING, Failure, KEY, NUMBER, Way, filling};
@@ -8,28 +8,28 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Most attempts of one request, as in the standard mode of all AWS SDKs. Their quota of retries is left out: only long
-/// outages use it up.
+/// Attempts per request, as in the AWS SDKs' standard mode. Their retry quota is not modelled, since only long outages
+/// exhaust it.
 const ATTEMPTS_MAX: u32 = 3;
 /// Longest pause before the second attempt, as in the SDK for JavaScript. It doubles with each further one.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// An application with an AWS SDK.
 pub struct OverHttp {
-    /// The routers, each with a connection if it has been asked.
+    /// The routers, connected on first use.
     routers: Vec<Connections>,
     /// The one that gets the next attempt.
     next: usize,
     table: String,
-    /// How long an attempt may take.
+    /// Timeout per attempt.
     patience: Duration,
     /// For pauses, and for ids of requests.
     random: Random,
 }
 
 impl OverHttp {
-    /// One that has not connected yet, and sends each attempt to the next of at least one router. No other one may draw
-    /// the same numbers.
+    /// Creates an unconnected client that rotates attempts over one or more routers. Each client needs a distinct
+    /// random sequence.
     pub fn new(
         routers: impl IntoIterator<Item = Endpoint>,
         table: &str,
@@ -108,8 +108,7 @@ fn over_http(table: &str, key: &str, request: Request) -> (&'static str, Value) 
     }
 }
 
-/// The meaning of an answer. It is wrong if it is neither a success, nor a failed condition, nor one after which SDKs
-/// send the request again.
+/// Classifies a response. Anything but a success, a failed condition or a retryable error is invalid.
 fn http_outcome(request: Request, status: u16, text: &str) -> Result<Outcome, Failure> {
     let said = || format!("status {status}: {text}");
     let wrong = || Failure::Wrong(said());
@@ -134,7 +133,7 @@ fn http_outcome(request: Request, status: u16, text: &str) -> Result<Outcome, Fa
     }
 }
 
-/// An attempt failed. An earlier one of the same write may have been made all the same.
+/// An attempt failed, but an earlier attempt of the write may have taken effect.
 fn unsettled(request: Request, error: String) -> Failure {
     let outcome = if request.writes() { Outcome::Unknown } else { Outcome::Failed };
     Failure::Seen { outcome, error }
@@ -178,7 +177,7 @@ mod tests {
         }
     }
 
-    /// Gives these answers on one connection; yields the requests.
+    /// Serves these responses on one connection and returns the requests.
     async fn answer(listener: TcpListener, answers: &[(u16, &str)]) -> Vec<String> {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut requests = Vec::new();

@@ -1,4 +1,4 @@
-//! What is planned for a game day: a TOML file.
+//! The game day plan, a TOML file.
 
 use crate::Random;
 use crate::brake::Brake;
@@ -13,31 +13,31 @@ use std::time::Duration;
 
 /// Longest game day, in minutes.
 const MINUTES_MAX: u32 = 480;
-/// Most requests a second of its clients, with those that a fault adds.
+/// Maximum requests per second, including load faults.
 const LOAD_MAX: u32 = 1_000;
-/// Most requests of a whole day. What its clients saw is kept in memory until it is judged: about a gigabyte.
+/// Maximum requests in total. The history stays in memory until checked: about 1 GB.
 const REQUESTS_MAX: u64 = 3_000_000;
 const FAULTS_MAX: usize = 100;
-/// How long faults last that a seed draws, and the pauses around them, in seconds.
+/// Duration ranges of random faults and the pauses around them, in seconds.
 const DRAWN_LASTS_S: (u64, u64) = (60, 300);
 const DRAWN_PAUSE_S: (u64, u64) = (120, 300);
 
-/// A game day, as it is planned.
+/// A game day's plan.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     /// The cluster that it is for.
     pub cluster: ClusterId,
     /// How long it lasts.
     pub lasts: Duration,
-    /// Requests a second of its own clients.
+    /// Requests per second of its clients.
     pub load: u32,
-    /// When everything is undone early.
+    /// The abort condition.
     pub brake: Brake,
-    /// What goes wrong, in the order in which it begins.
+    /// The faults, by start time.
     pub faults: Vec<Fault>,
 }
 
-/// Something that goes wrong for a while.
+/// A planned fault.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fault {
     /// When it begins, since the day began.
@@ -48,27 +48,27 @@ pub struct Fault {
     pub what: What,
     /// The machines that it hits, all in one zone.
     pub machines: Vec<Machine>,
-    /// Further requests a second.
+    /// Additional requests per second.
     pub per_second: u32,
     /// Alarms that must fire.
     pub alarms: Vec<String>,
     /// Alarms that may fire, too.
     pub may: Vec<String>,
-    /// The whole in words: `cut off zone b`.
+    /// A description, such as `cut off zone b`.
     pub text: String,
 }
 
-/// What can go wrong.
+/// A fault kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum What {
-    /// All services end at once.
+    /// All services are killed.
     Kill,
-    /// They are stopped in order.
+    /// All services are stopped gracefully.
     Stop,
-    /// They stand still.
+    /// All services are suspended.
     Pause,
-    /// Nothing gets from there to other machines, or back.
+    /// A two-way network partition from the other machines.
     Cut,
     /// The disk is slow.
     Slow,
@@ -76,12 +76,12 @@ pub enum What {
     Fill,
     /// The machine is turned off.
     PowerOff,
-    /// The clients of the game day ask more.
+    /// The game day's clients send more requests.
     Load,
 }
 
 impl What {
-    /// What is done on machines, and what undoes it.
+    /// The inject and undo actions.
     pub fn deeds(self) -> Option<(Deed, Deed)> {
         match self {
             What::Kill => Some((Deed::Kill, Deed::Start)),
@@ -147,10 +147,10 @@ fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error
 }
 
 impl Plan {
-    /// Reads a plan for these machines. `alarms` are all that there are.
+    /// Parses a plan for these machines. `alarms` lists all known alarms.
     ///
     /// # Errors
-    /// What is wrong with it, or cannot be borne by any cluster.
+    /// If the plan is invalid, or no cluster could tolerate it.
     pub fn parse(text: &str, machines: &[Machine], alarms: &[Alarm]) -> Result<Plan, String> {
         let mut file: PlanFile = toml::from_str(text).map_err(|error| error.to_string())?;
         let cluster = evenkeel_process::config::cluster_id(&file.cluster)
@@ -182,7 +182,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Requests a second when most is asked.
+    /// Peak requests per second.
     pub fn load_max(&self) -> u32 {
         let more_at = |at: Duration| {
             let lasting = self.faults.iter().filter(|fault| (fault.at..fault.at + fault.lasts).contains(&at));
@@ -265,7 +265,7 @@ impl FaultEntry {
     }
 }
 
-/// The faults of a seed, one at a time. Any alarm may fire.
+/// Generates non-overlapping faults from a seed. Any alarm may fire.
 fn drawn(
     seed: u64,
     day: Duration,

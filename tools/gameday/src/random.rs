@@ -1,6 +1,6 @@
-//! Random numbers that a seed determines.
+//! Seeded random numbers.
 
-/// A sequence of numbers that a seed determines (splitmix64: Steele, Lea, Flood, OOPSLA 2014).
+/// A SplitMix64 generator (Steele, Lea, Flood, OOPSLA 2014).
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
@@ -10,7 +10,7 @@ impl Random {
         Random(seed)
     }
 
-    /// Any number.
+    /// The next 64 bits.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;

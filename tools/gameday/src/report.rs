@@ -1,4 +1,4 @@
-//! The report of a game day: what broke, who noticed, and what nobody had planned.
+//! The game day report: faults, their impact, and unplanned events.
 
 pub mod alarms;
 pub mod differences;
@@ -18,12 +18,12 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// Everything that was seen on a game day. Times are since it began.
+/// A game day's observations. Times are relative to its start.
 #[derive(Clone, Default, Debug)]
 pub struct Seen {
     /// When it began, in seconds since 1970.
     pub began_s: u64,
-    /// What everybody felt.
+    /// Results per observer and time bucket.
     pub turns: Turns,
     /// The longest times without a write of its clients.
     pub gaps: Option<Gaps>,
@@ -31,15 +31,15 @@ pub struct Seen {
     pub happened: Vec<Happened>,
     /// The alarms.
     pub fired: Vec<Fired>,
-    /// Lost writes, and whatever else no correct store shows.
+    /// Lost writes and other consistency violations.
     pub violations: Vec<String>,
-    /// What else did not go as planned: the brake, faults that were left out or are not undone.
+    /// Other deviations: an abort, and skipped or unreverted faults.
     pub troubles: Vec<String>,
     /// Keys that were read at the end.
     pub keys: usize,
 }
 
-/// A fault that happened.
+/// An injected fault.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Happened {
     /// What it was.
@@ -48,7 +48,7 @@ pub struct Happened {
     pub from: Duration,
     /// When it was undone.
     pub until: Duration,
-    /// When there were three whole copies of everything again, if there were.
+    /// When full replication was restored, if it was.
     pub whole: Option<Duration>,
     /// Alarms that must fire.
     pub alarms: Vec<String>,
@@ -64,20 +64,20 @@ impl Happened {
     }
 }
 
-/// What is told of a game day.
+/// A game day's report.
 pub struct Report {
     title: String,
-    /// Why it has not passed; nothing if it has.
+    /// Reasons for failing; empty if it passed.
     pub findings: Vec<String>,
     picture: String,
     parts: Vec<Part>,
 }
 
 impl Report {
-    /// Judges a game day; `alarms` are all that there are.
+    /// Evaluates a game day. `alarms` lists all known alarms.
     ///
     /// # Errors
-    /// The picture cannot be drawn.
+    /// If the plot cannot be drawn.
     pub fn new(seen: &Seen, alarms: &[Alarm]) -> Result<Report, plot::PlotError> {
         let judged = alarms::judge(&seen.happened, &seen.fired, alarms);
         let differences = differences(&seen.turns, &seen.happened);
@@ -111,7 +111,7 @@ impl Report {
     /// Writes `gameday.html` and `gameday.svg` into a directory.
     ///
     /// # Errors
-    /// What the system says.
+    /// Any OS error.
     pub fn write(&self, directory: &Path) -> io::Result<()> {
         fs::write(directory.join("gameday.svg"), &self.picture)?;
         let page = page::whole(&self.title, &self.verdict(), &self.picture, &self.parts);
@@ -129,7 +129,7 @@ impl Report {
     }
 }
 
-/// What became of all requests.
+/// The section on request outcomes.
 fn requests(seen: &Seen) -> Part {
     let row = |observer: &Observer| {
         let mut all = Share::default();
@@ -190,7 +190,7 @@ fn faults(seen: &Seen) -> Part {
     }
 }
 
-/// Heads of the columns of [`costs`].
+/// Column headers for [`costs`].
 const WHO: [&str; 4] = ["native", "HTTP", "canary", "routers"];
 
 fn table_of_differences(seen: &Seen, differences: &[differences::Difference]) -> Part {
@@ -239,12 +239,12 @@ fn violations(seen: &Seen) -> Part {
     Part { title: "Lost writes and violations", text, head: vec!["what"], rows }
 }
 
-/// What was answered and how fast, with the faults behind it.
+/// Plots success rate and latency, with the faults shaded.
 fn picture(seen: &Seen) -> Result<String, plot::PlotError> {
     let series = |value: fn(Share) -> Option<f64>| -> Vec<Series> {
         let line = |observer: &Observer| {
             let measured = seen.turns.of(*observer).filter_map(|(at, share)| Some((at, value(share)?)));
-            // A value belongs to the whole turn.
+            // A value spans its entire bucket.
             let points = measured.flat_map(|(at, value)| [at, at + TURN].map(|at| (at.as_secs_f64(), value)));
             Series { name: observer.to_string(), points: points.collect() }
         };
@@ -277,7 +277,7 @@ mod tests {
         Duration::from_secs(s)
     }
 
-    /// Ten minutes in which all went well, but for routers while a zone was cut off.
+    /// Ten healthy minutes, except for router errors during a zone partition.
     fn seen() -> Seen {
         let fault = Happened::planted("cut off zone <b>", seconds(120), seconds(240));
         let mut seen = Seen { happened: vec![fault], keys: 7, ..Seen::default() };

@@ -1,4 +1,4 @@
-//! What faults are on machines: commands, and those that undo them.
+//! Translates faults into per-machine inject and undo commands.
 
 use crate::plan::{Fault, Plan, What};
 use evenkeel_machines::{Fleet, FleetError, Machine};
@@ -16,7 +16,7 @@ pub struct Step {
     pub command: String,
     /// What undoes it.
     pub undo: String,
-    /// Whether the machine is off until then. So it cannot undo it by itself, and the command for that runs here.
+    /// Whether the fault powers the machine off, so that the undo command must run locally.
     pub is_off: bool,
 }
 
@@ -25,10 +25,11 @@ pub struct Step {
 pub struct Addresses(BTreeMap<String, Vec<IpAddr>>);
 
 impl Addresses {
-    /// Looks them up.
+    /// Resolves the machines' names.
     ///
     /// # Errors
-    /// A name that leads nowhere, or to this machine: to cut that off would end the game day, and not the fault.
+    /// If a name does not resolve, or is this machine: cutting it off would end the game day and leave the fault
+    /// active.
     pub async fn find(machines: &[Machine]) -> Result<Addresses, String> {
         let mut addresses = BTreeMap::new();
         for Machine { host, .. } in machines {
@@ -36,7 +37,7 @@ impl Addresses {
             let mut found: Vec<IpAddr> = found.map(|address| address.ip()).collect();
             found.sort_unstable();
             found.dedup();
-            // A socket can only have an address of its machine.
+            // Only local addresses can be bound.
             if found.iter().any(|address| UdpSocket::bind((*address, 0)).is_ok()) {
                 return Err(format!(
                     "{host} is this machine: run the game day from a machine that it does not target"
@@ -74,7 +75,7 @@ pub fn steps(fleet: &Fleet, fault: &Fault, addresses: &Addresses) -> Result<Vec<
     if fault.what != What::Cut {
         return fault.machines.iter().map(|machine| step(machine, &[])).collect();
     }
-    // Each side loses what it sends to the other.
+    // Each side drops its packets to the other.
     let (inside, outside): (Vec<&Machine>, Vec<&Machine>) =
         fleet.machines().iter().partition(|machine| fault.machines.contains(machine));
     let (from_inside, from_outside) = (addresses.of(&outside), addresses.of(&inside));
@@ -97,7 +98,7 @@ pub fn rehearse(fleet: &Fleet, plan: &Plan, addresses: &Addresses) -> Result<Vec
             lines.push((until, format!("{}: on {undone_on}: {undo}", shown(until))));
         }
     }
-    // Those of one moment stay in their order.
+    // The stable sort keeps simultaneous commands in order.
     lines.sort_by_key(|(at, _)| *at);
     Ok(lines.into_iter().map(|(_, line)| line).collect())
 }

@@ -1,14 +1,14 @@
-//! What everybody felt, in turns of ten seconds: the game day's own clients, its canary, and the routers.
+//! Request outcomes in ten-second buckets, as observed by the game day's clients, its canary and the routers.
 
 use crate::workload::{Asker, Felt};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// Length of a turn.
+/// Bucket width.
 pub const TURN: Duration = Duration::from_secs(10);
 
-/// Who can feel something.
+/// A source of observations.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Observer {
     /// Native clients of the game day: whole operations.
@@ -37,43 +37,43 @@ impl fmt::Display for Observer {
     }
 }
 
-/// What became of requests.
+/// Counts of request outcomes.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Share {
-    /// Those that were answered.
+    /// Successful requests.
     pub done: u64,
-    /// Those that were not.
+    /// Failed requests.
     pub failed: u64,
-    /// The longest that one took, if that is known.
+    /// Maximum latency, if known.
     pub slowest: Duration,
 }
 
 impl Share {
-    /// Takes others together with these.
+    /// Merges `other` into this.
     pub fn add(&mut self, other: Share) {
         self.done += other.done;
         self.failed += other.failed;
         self.slowest = self.slowest.max(other.slowest);
     }
 
-    /// The part that was answered, in per cent; nothing if none was to be.
+    /// The success rate in percent; `None` without requests.
     pub fn answered(self) -> Option<f64> {
         let all = self.done + self.failed;
         (all > 0).then(|| 100.0 * self.done as f64 / all as f64)
     }
 }
 
-/// What each observer felt in each turn. A turn that is missing was not measured.
+/// Outcomes per observer and bucket. Missing buckets were not measured.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Turns(BTreeMap<(Observer, u32), Share>);
 
 impl Turns {
-    /// Adds what an observer felt at this time.
+    /// Records an observer's outcomes at this time.
     pub fn add(&mut self, observer: Observer, at: Duration, share: Share) {
         self.0.entry((observer, turn(at))).or_default().add(share);
     }
 
-    /// Adds what the clients of the game day felt, by when they knew it.
+    /// Records the clients' operations, by completion time.
     pub fn add_clients(&mut self, felt: &[Felt]) {
         for one in felt {
             let observer = match one.asker {
@@ -85,25 +85,25 @@ impl Turns {
         }
     }
 
-    /// What an observer felt in the turn of this time.
+    /// An observer's outcomes in the bucket that contains `at`.
     pub fn at(&self, observer: Observer, at: Duration) -> Option<Share> {
         self.0.get(&(observer, turn(at))).copied()
     }
 
-    /// All turns of an observer that were measured, each with its beginning.
+    /// An observer's measured buckets, with start times.
     pub fn of(&self, observer: Observer) -> impl Iterator<Item = (Duration, Share)> {
         let own = self.0.range((observer, 0)..=(observer, u32::MAX));
         own.map(|((_, number), share)| (TURN * *number, *share))
     }
 
-    /// The beginnings of all turns up to the last one that somebody has measured.
+    /// Start times of all buckets up to the last measured one.
     pub fn beginnings(&self) -> impl Iterator<Item = Duration> + use<> {
         let count = self.0.keys().map(|(_, number)| number + 1).max().unwrap_or(0);
         (0..count).map(|number| TURN * number)
     }
 }
 
-/// The number of the turn of this time.
+/// The index of the bucket that contains `at`.
 fn turn(at: Duration) -> u32 {
     u32::try_from(at.as_secs() / TURN.as_secs()).expect("days are short")
 }

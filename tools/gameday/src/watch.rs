@@ -1,4 +1,4 @@
-//! Looks at the cluster while a game day goes on: what its canary and its routers count, and whether all copies are there.
+//! Polls canary results, router counters and replication state during a game day.
 
 use crate::Clock;
 use crate::turns::{Observer, Share, TURN, Turns};
@@ -12,37 +12,37 @@ use std::time::Duration;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-/// How long a machine may take to tell what its router counts.
+/// Timeout for scraping a router.
 const TOLD_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
 
-/// What was seen so far.
+/// The observations so far.
 pub struct Watch {
     clock: Clock,
-    /// What canary and routers felt.
+    /// Canary and router results.
     pub turns: RefCell<Turns>,
-    /// Since when all copies were there, or were not.
+    /// Transitions into and out of full replication.
     copies: RefCell<Vec<(Duration, bool)>>,
 }
 
-/// Whether there are three whole copies of everything.
+/// Whether all partitions have three in-sync replicas.
 pub fn is_whole(state: &ClusterState) -> bool {
     let [none, one, two, three] = state.partitions;
     none + one + two == 0 && three > 0
 }
 
 impl Watch {
-    /// Nothing was seen yet, and all copies are there.
+    /// Starts in the fully replicated state.
     pub fn new(clock: Clock) -> Rc<Watch> {
         Rc::new(Watch { clock, turns: RefCell::default(), copies: RefCell::new(vec![(clock.now(), true)]) })
     }
 
-    /// Whether all copies were there when somebody looked last.
+    /// Whether the cluster was fully replicated at the last poll.
     pub fn is_whole(&self) -> bool {
         self.copies.borrow().last().is_some_and(|(_, is_whole)| *is_whole)
     }
 
-    /// When all copies were there first, at this time or later.
+    /// The first time of full replication at or after `at`.
     pub fn whole_since(&self, at: Duration) -> Option<Duration> {
         let copies = self.copies.borrow();
         let next = copies.partition_point(|(since, _)| *since <= at);
@@ -50,7 +50,7 @@ impl Watch {
         found.map(|(since, _)| at.max(*since))
     }
 
-    /// Looks after the copies again and again. A cluster that does not answer has none.
+    /// Polls the replication state. An unreachable cluster counts as under-replicated.
     pub async fn follow_copies(self: Rc<Self>, client: Client) {
         loop {
             let is_there = client.cluster_state().await.is_ok_and(|state| is_whole(&state));
@@ -61,7 +61,7 @@ impl Watch {
         }
     }
 
-    /// Notes at the end of each turn what the canary has felt.
+    /// Records the canary's results at the end of each bucket.
     pub async fn follow_canary(self: Rc<Self>, canary: Rc<CanaryHandle>) {
         loop {
             let turn = self.end_of_turn().await;
@@ -72,7 +72,7 @@ impl Watch {
         }
     }
 
-    /// The same for what the routers have counted. One that does not answer is asked again in the next turn.
+    /// Records router counters per bucket. An unreachable router is retried in the next.
     pub async fn follow_routers(self: Rc<Self>, fleet: Rc<Fleet>) {
         let with_router = fleet.machines().iter().filter(|machine| machine.has_router());
         let routers: Vec<Machine> = with_router.cloned().collect();
@@ -90,7 +90,7 @@ impl Watch {
         }
     }
 
-    /// Waits until the turn is over that goes on; yields when it began.
+    /// Waits for the end of the current bucket and returns its start.
     async fn end_of_turn(&self) -> Duration {
         let now = self.clock.now();
         let began = TURN * u32::try_from(now.as_secs() / TURN.as_secs()).expect("days are short");
@@ -99,7 +99,7 @@ impl Watch {
     }
 }
 
-/// What a router has counted since it started.
+/// A router's counters since startup.
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Counted {
     done: f64,
@@ -107,14 +107,14 @@ struct Counted {
 }
 
 impl Counted {
-    /// Nothing if the router does not count this.
+    /// Returns `None` if the router lacks these metrics.
     fn of(samples: &Samples) -> Option<Counted> {
         const REQUESTS: &str = "evenkeel_router_table_requests_total";
         let sum = |outcome| samples.sum(REQUESTS, &[("outcome", outcome)]);
         samples.has(REQUESTS).then(|| Counted { done: sum("done"), failed: sum("failed") })
     }
 
-    /// What came since then. After a restart a router begins at 0.
+    /// The increase since `before`. A restart resets the counters.
     fn since(self, before: Counted) -> Share {
         let before = match self.done < before.done || self.failed < before.failed {
             true => Counted { done: 0.0, failed: 0.0 },

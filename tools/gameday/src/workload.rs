@@ -1,12 +1,11 @@
-//! The requests of clients while things go wrong, and the history of what they saw.
+//! The client workload during faults, and its recorded history.
 //!
-//! Each client does one operation at a time, on keys of one partition, so a partition that does not answer holds
-//! up nobody else. Keys are replaced by others after some seconds, so that the history of each stays short enough
-//! for an exact search. Native clients put, delete and read, both eventually and strongly consistent; clients over
-//! HTTP also make conditional puts and increments. An operation is what an application calls so: the retries of its
-//! library are part of it, and nothing else repeats it.
+//! Each client runs one operation at a time on one partition, so an unavailable partition blocks only its own clients.
+//! Keys rotate every few seconds, to keep each history short enough for an exhaustive search. Native clients put,
+//! delete and read (eventually and strongly consistent); HTTP clients also run conditional puts and increments. An
+//! operation includes its client library's retries and is not retried otherwise.
 //!
-//! An item is a number (see `evenkeel_history::event`) and a filling. Every put writes a new number.
+//! An item is a number (see `evenkeel_history::event`) plus padding. Every put writes a new number.
 
 use crate::over_http::OverHttp;
 use crate::{Clock, Random};
@@ -27,7 +26,7 @@ use tokio::time::sleep;
 pub const KEY: &str = "k";
 /// The attribute that holds the number.
 pub const NUMBER: &str = "n";
-/// The attribute that holds the filling.
+/// The padding attribute.
 pub const FILLING: &str = "f";
 const FILLING_BYTES_MAX: u64 = 2048;
 /// Clients of each partition.
@@ -37,23 +36,23 @@ const KEYS_LAST: Duration = Duration::from_secs(10);
 /// Distance between the numbers of successive puts; increments add less than this.
 const PUT_STEP: i64 = 1_000_000;
 
-/// How busy the clients of a run are.
+/// The clients' load settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Habits {
-    /// Keys of a partition in use. The more operations each of them gets, the longer the search of the judge.
+    /// Active keys per partition. More operations per key lengthen the checker's search.
     pub keys: usize,
-    /// How long a client thinks between two operations at most, in milliseconds.
+    /// Maximum think time in milliseconds.
     pub thinks_ms_max: u64,
 }
 
 impl Default for Habits {
-    /// Some 30 operations a second for each client.
+    /// About 30 operations per second per client.
     fn default() -> Habits {
         Habits { keys: 4, thinks_ms_max: 60 }
     }
 }
 
-/// Who asks the nodes.
+/// The component that sends requests to nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Asker {
     /// The client itself.
@@ -62,20 +61,20 @@ pub enum Asker {
     Router,
 }
 
-/// An operation, with all retries that its client makes by itself.
+/// A client-observed operation, including automatic retries.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Felt {
-    /// Its name in the history.
+    /// Its id in the history.
     pub id: u64,
     /// The partition, counted from 0.
     pub partition: usize,
-    /// Who asked the nodes.
+    /// The component that contacted the nodes.
     pub asker: Asker,
     /// When it began.
     pub began: Duration,
-    /// When its user knew more.
+    /// When it returned.
     pub ended: Duration,
-    /// What its user was told, if it has failed.
+    /// The error, if it failed.
     pub error: Option<String>,
 }
 
@@ -93,11 +92,11 @@ pub struct Success {
     pub at: Duration,
     /// The partition, counted from 0.
     pub partition: usize,
-    /// From its beginning to its end.
+    /// Latency.
     pub took: Duration,
 }
 
-/// The partitions of the table, by their lower ends.
+/// The table's partitions, by lower bound.
 pub struct Ranges(Vec<Vec<u8>>);
 
 impl Ranges {
@@ -130,26 +129,26 @@ impl Ranges {
 
 /// What all clients share.
 pub struct Record {
-    /// What they saw.
+    /// The operation history.
     pub history: RefCell<History>,
     /// Writes that succeeded.
     pub successes: RefCell<Vec<Success>>,
-    /// All operations, as their users felt them.
+    /// All client-observed operations.
     pub felt: RefCell<Vec<Felt>>,
-    /// Answers that no fault explains.
+    /// Invalid responses, which no fault explains.
     pub wrong: RefCell<BTreeSet<String>>,
     /// Where keys belong.
     pub ranges: Ranges,
-    /// How busy its clients are from now on.
+    /// The current load settings.
     pub habits: Cell<Habits>,
     clock: Clock,
     put_last: Cell<i64>,
-    /// When clients were told to begin nothing more, if they were.
+    /// When the clients were stopped, if they were.
     stopped: Cell<Option<Duration>>,
 }
 
 impl Record {
-    /// Nothing has happened yet.
+    /// Creates an empty record.
     pub fn new(ranges: Ranges, habits: Habits, clock: Clock) -> Rc<Record> {
         Rc::new(Record {
             history: RefCell::default(),
@@ -164,23 +163,23 @@ impl Record {
         })
     }
 
-    /// Makes clients begin nothing more.
+    /// Stops clients from starting new operations.
     pub fn stop(&self) {
         self.stopped.set(Some(self.lasted()));
     }
 
-    /// For how long clients have asked.
+    /// How long the clients have run.
     pub fn lasted(&self) -> Duration {
         self.stopped.get().unwrap_or_else(|| self.clock.now())
     }
 
-    /// A number that nobody has put.
+    /// A number not written before.
     pub fn fresh(&self) -> i64 {
         self.put_last.set(self.put_last.get() + PUT_STEP);
         self.put_last.get()
     }
 
-    /// Does an operation and writes it down.
+    /// Executes and records an operation.
     pub async fn run<W: Way>(&self, client: u64, key: &str, request: Request, way: &mut W) -> Outcome {
         let began = self.clock.now();
         let id = self.history.borrow_mut().invoke(micros(began), client, key, request);
@@ -189,7 +188,7 @@ impl Record {
             Err(Failure::Seen { outcome, error }) => (outcome, Some(error)),
             Err(Failure::Wrong(reason)) => {
                 self.wrong.borrow_mut().insert(format!("key {key:?}, {request}: {reason}"));
-                // An answer without a meaning says nothing about the outcome.
+                // An invalid response leaves the outcome unknown.
                 (if request.writes() { Outcome::Unknown } else { Outcome::Failed }, None)
             }
         };
@@ -223,29 +222,29 @@ fn micros(at: Duration) -> u64 {
 /// Why an operation did not succeed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// All retries were in vain. A cluster in trouble may say so.
+    /// Retries were exhausted, which is legitimate during a fault.
     Seen {
         /// What the application knows.
         outcome: Outcome,
-        /// What it is told.
+        /// The error message.
         error: String,
     },
-    /// An answer that no trouble explains.
+    /// A response that no fault explains.
     Wrong(String),
 }
 
-/// A way to ask the cluster.
+/// A transport to the cluster.
 pub trait Way {
-    /// Who asks the nodes.
+    /// The component that contacts the nodes.
     const ASKER: Asker;
-    /// Whether it knows conditions and increments.
+    /// Whether it supports conditions and increments.
     const CHANGES: bool;
 
     /// Does an operation, with the retries that applications get.
     fn ask(&mut self, key: &str, request: Request) -> impl Future<Output = Result<Outcome, Failure>>;
 }
 
-/// A client of a partition, until it is told to stop.
+/// Runs one partition's client until stopped.
 pub async fn run_client(
     record: Rc<Record>,
     number: u64,
@@ -271,7 +270,7 @@ pub async fn run_client(
     }
 }
 
-/// Starts clients of all partitions: of each two native ones, and two over HTTP.
+/// Starts two native and two HTTP clients per partition.
 pub fn start_clients(
     record: &Rc<Record>,
     natives: &[Native],
@@ -314,7 +313,7 @@ fn draw(random: &mut Random, expected: Image, fresh: impl Fn() -> i64, changes: 
     }
 }
 
-/// By the native client.
+/// The native transport.
 #[derive(Clone)]
 pub struct Native {
     /// The client.
@@ -324,7 +323,7 @@ pub struct Native {
 }
 
 impl Native {
-    /// Asks for the items of this table.
+    /// Creates a transport for this table.
     ///
     /// # Errors
     /// If it is not found.
@@ -396,7 +395,7 @@ fn item(key: &str, value: i64) -> Attributes {
     ])
 }
 
-/// A filling whose length depends on the number.
+/// Padding whose length depends on the number.
 pub fn filling(value: i64) -> String {
     let bytes = Random::from_seed(value.unsigned_abs()).below(FILLING_BYTES_MAX);
     "x".repeat(bytes as usize)

@@ -1,8 +1,8 @@
-//! What can be done on a machine, and the command for it on one that has the Debian package.
+//! Actions on machines, and their default commands for the Debian package.
 
 use serde::Deserialize;
 
-/// What can be done on a machine. The name of each in `[commands]` is in snake case.
+/// An action on a machine. Its key in `[commands]` is its name in snake case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Deed {
@@ -12,33 +12,33 @@ pub enum Deed {
     Install,
     /// Restarts a service.
     Restart,
-    /// Says whether a service is ready.
+    /// Checks whether a service is ready.
     Ready,
-    /// Prints how a service is, for a person.
+    /// Prints a service's status.
     Status,
     /// Prints the metrics of the machine's router.
     RouterMetrics,
-    /// Ends all services at once.
+    /// Kills all services.
     Kill,
-    /// Stops them in order.
+    /// Stops them gracefully.
     Stop,
     /// Starts them.
     Start,
-    /// Lets them stand still.
+    /// Suspends them.
     Pause,
-    /// Lets them go on.
+    /// Resumes them.
     Resume,
-    /// Loses whatever is sent to some addresses.
+    /// Drops packets to the given addresses.
     Cut,
-    /// Sends it again.
+    /// Restores connectivity.
     Heal,
     /// Makes the disk slow.
     Slow,
-    /// Gives it back its speed.
+    /// Restores the disk's speed.
     Fast,
     /// Fills the disk.
     Fill,
-    /// Makes room again.
+    /// Frees the disk space again.
     Free,
     /// Turns the machine off.
     PowerOff,
@@ -46,8 +46,8 @@ pub enum Deed {
     PowerOn,
 }
 
-/// `$via` is an address for documentation (RFC 5737 and 3849), which nobody has. Routes through it lose what is sent, and
-/// the sender learns nothing. That works for peers behind a gateway, too.
+/// `$via` is an unassigned documentation address (RFC 5737 and 3849). Routing through it drops packets silently, even
+/// for peers behind a gateway.
 macro_rules! for_each_peer {
     ($what:literal) => {
         concat!(
@@ -82,11 +82,11 @@ impl Deed {
         Deed::PowerOn,
     ];
 
-    /// Its name in `[commands]`, and the command if nothing stands there. Those that undo something may run twice.
+    /// The key in `[commands]`, and the default command. Undo commands are idempotent.
     pub(crate) fn usually(self) -> (&'static str, Option<&'static str>) {
         let (name, command) = match self {
             Deed::Bring => ("bring", "cat > /var/cache/evenkeel.deb"),
-            // Settings that somebody has changed stay, and nobody is asked.
+            // Keep edited configuration files, without prompting.
             Deed::Install => (
                 "install",
                 "DEBIAN_FRONTEND=noninteractive apt-get install --yes --allow-downgrades \
@@ -128,9 +128,9 @@ impl Deed {
                  {data}/gameday.fill",
             ),
             Deed::Free => ("free", "rm -f {data}/gameday.fill"),
-            // The answer gets back before the machine is off.
+            // The delay lets the command return first.
             Deed::PowerOff => ("power_off", "(sleep 1; poweroff --force) >/dev/null 2>&1 &"),
-            // Only its owner knows how.
+            // This is site-specific.
             Deed::PowerOn => return ("power_on", None),
         };
         (name, Some(command))

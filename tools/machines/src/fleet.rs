@@ -1,4 +1,4 @@
-//! What `machines.toml` says: which machines there are, and the command for each deed.
+//! `machines.toml`: the machines, and the command for each action.
 
 use crate::deed::Deed;
 use crate::run::{self, quoted};
@@ -16,8 +16,8 @@ const ROUTER: &str = "evenkeel-router";
 const HTTP_PORT: u16 = 8000;
 /// Where the package's node keeps its data.
 const DATA: &str = "/var/lib/evenkeel";
-/// How a machine is reached. Whoever would be asked for a password is told that it is missing. A machine that is away is
-/// given up after ten seconds, and after thirty if it has answered before: a package may take minutes.
+/// The default remote shell. Fails instead of prompting for a password. Gives up on an unreachable machine after 10 s,
+/// or 30 s once connected; a command itself may take minutes.
 const REACH: [&str; 5] =
     ["ssh", "-oBatchMode=yes", "-oConnectTimeout=10", "-oServerAliveInterval=10", "root@{host}"];
 /// How long a fault may take to begin or to end.
@@ -27,7 +27,7 @@ const FAULT_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Fleet {
-    /// A program with its arguments. The command for the machine follows as one more.
+    /// The remote shell's command line, to which the command is appended.
     #[serde(default = "reach_default")]
     reach: Vec<String>,
     #[serde(default = "data_default")]
@@ -54,14 +54,14 @@ pub struct Machine {
     pub units: Vec<String>,
 }
 
-/// A fault that goes on until it is undone.
+/// An active fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Begun {
     /// The machine.
     pub machine: Machine,
     /// The shell command that undoes it there.
     pub undo: String,
-    /// The file on the machine that is there as long as the fault goes on.
+    /// The remote marker file that exists while the fault is active.
     pub mark: String,
 }
 
@@ -73,10 +73,10 @@ pub enum FleetError {
     Read {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// The file does not hold what it should.
+    /// The file is malformed.
     #[error("{}: {reason}", path.display())]
     Malformed {
         /// The file.
@@ -84,7 +84,7 @@ pub enum FleetError {
         /// What is wrong with it, and where.
         reason: String,
     },
-    /// Nobody has said how to do this.
+    /// No command is configured for this action.
     #[error("the machine list has no `{name}` in [commands]")]
     NoCommand {
         /// The name of the command.
@@ -95,24 +95,24 @@ pub enum FleetError {
     Value {
         /// The machine.
         host: String,
-        /// What stands for the value in the command.
+        /// The placeholder's name.
         name: &'static str,
         /// The value; empty if there is none.
         value: String,
     },
-    /// A command was not carried out.
+    /// A command failed.
     #[error("{host}: `{command}` {reason}")]
     Failed {
         /// The machine.
         host: String,
         /// The command.
         command: String,
-        /// How it ended, with its last words.
+        /// The exit status and last output lines.
         reason: String,
     },
 }
 
-/// What means nothing to a shell but itself, in words.
+/// Describes the shell-safe characters.
 const PLAIN: &str = "letters, digits and ._:/@-";
 
 fn is_plain(text: &str) -> bool {
@@ -158,7 +158,7 @@ impl Fleet {
     /// Reads `machines.toml`.
     ///
     /// # Errors
-    /// What is wrong with the file, by its line and key; a value that could mean more to a shell than itself.
+    /// If the file is invalid (with line and key), or a value is not shell-safe.
     pub fn read(path: &Path) -> Result<Fleet, FleetError> {
         let text = std::fs::read_to_string(path)
             .map_err(|source| FleetError::Read { path: path.to_owned(), source })?;
@@ -211,11 +211,11 @@ impl Fleet {
         self.machines.iter().filter(|machine| machine.has_router()).map(url).collect()
     }
 
-    /// The shell command of a deed on a machine, filled in. `peers` are the addresses for [`Deed::Cut`] and
+    /// An action's shell command, with placeholders expanded. `peers` are the addresses for [`Deed::Cut`] and
     /// [`Deed::Heal`].
     ///
     /// # Errors
-    /// The file has no such command, or a value in it could mean more to a shell than itself.
+    /// If the command is not configured, or a value is not shell-safe.
     pub fn command(&self, deed: Deed, machine: &Machine, peers: &[IpAddr]) -> Result<String, FleetError> {
         let (name, usual) = deed.usually();
         let template = self.commands.get(&deed).map(String::as_str).or(usual);
@@ -231,7 +231,7 @@ impl Fleet {
         })
     }
 
-    /// A text with the values of a machine in it.
+    /// Expands a template's placeholders for a machine.
     fn filled(
         &self,
         template: &str,
@@ -267,7 +267,7 @@ impl Fleet {
         reach.chain([Ok(command.to_owned())]).collect()
     }
 
-    /// What somebody can paste into a shell here to run a command on a machine.
+    /// A local shell line that runs a command on a machine.
     ///
     /// # Errors
     /// As [`Fleet::command`].
@@ -277,10 +277,10 @@ impl Fleet {
         Ok(words.join(" ") + &input.unwrap_or_default())
     }
 
-    /// Runs a shell command on a machine, with a file as its standard input if there is one; yields what it printed.
+    /// Runs a shell command on a machine, optionally with a file as stdin, and returns its output.
     ///
     /// # Errors
-    /// It cannot be started, fails, or takes longer. Its last words are in the error.
+    /// If it cannot start, fails or times out. The error includes its last output.
     pub async fn run(
         &self,
         machine: &Machine,
@@ -306,8 +306,8 @@ impl Fleet {
         run::said(&words, None, within).await.map_err(|reason| failed(machine, command, reason))
     }
 
-    /// Starts `undo` on the machine, asleep for so long, then runs `command`. So the machine heals itself if nobody comes
-    /// back. A command that fails is undone at once.
+    /// Schedules `undo` on the machine, then runs `command`, so that the machine recovers even if the caller dies. A
+    /// failed command is undone immediately.
     ///
     /// # Errors
     /// As [`Fleet::run`].
@@ -324,7 +324,7 @@ impl Fleet {
         Ok(Begun { machine: machine.clone(), undo: undo.to_owned(), mark })
     }
 
-    /// Undoes it now. This may be repeated.
+    /// Reverts the fault now. Idempotent.
     ///
     /// # Errors
     /// As [`Fleet::run`].

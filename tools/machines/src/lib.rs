@@ -1,7 +1,7 @@
-//! The machines of a cluster, and how commands run on them: `machines.toml`.
+//! A cluster's machines and remote commands, configured in `machines.toml`.
 //!
-//! This crate knows no ssh and no cloud, and nothing of what runs on those machines but the names of its services. What
-//! would differ elsewhere stands in the file, with the Debian package and `ssh` as its defaults.
+//! The crate is independent of ssh and cloud providers, and knows services only by name. Everything site-specific is in
+//! the file, with defaults for the Debian package and `ssh`.
 
 mod deed;
 mod fleet;

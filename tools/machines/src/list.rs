@@ -1,11 +1,11 @@
-//! How `machines.toml` is written: each key and command is explained, and what its owner has changed stays.
+//! Writes `machines.toml` with every key and command documented, preserving the operator's edits.
 
 use crate::deed::Deed;
 use crate::fleet::Machine;
 use serde::Serialize;
 use toml::Value;
 
-/// What stands above everything else.
+/// The file header.
 const HEAD: &str = "\
 # The machines of this cluster, and how commands run there: for `evenkeel rollout` and `evenkeel gameday`.
 
@@ -16,14 +16,14 @@ const HEAD: &str = "\
 reach = [\"ssh\", \"-oBatchMode=yes\", \"-oConnectTimeout=10\", \"-oServerAliveInterval=10\", \"root@{host}\"]
 ";
 
-/// What stands above the commands.
+/// The header of the commands.
 const COMMANDS: &str = "
 # Default commands for the Debian package; uncomment one to change it. Placeholders: {host}, {zone}, {node}, {data},
 # {units}, {peers} (addresses) and {unit}, which runs the command once per service.
 [commands]
 ";
 
-/// What stands above the machines.
+/// The header of the machines.
 const MACHINES: &str = "
 # `evenkeel init` rewrites this list when it adds machines. Services are restarted in the order listed.
 ";

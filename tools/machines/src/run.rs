@@ -1,4 +1,4 @@
-//! Running commands: programs of this machine, which bring them to others.
+//! Runs the local programs that execute remote commands.
 
 use std::fs::File;
 use std::io;
@@ -9,15 +9,15 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// What a command may print. The metrics of a router with a thousand tables take a tenth of it.
+/// Output limit: ten times the metrics of a router with 1,000 tables.
 const PRINTED_BYTES_MAX: u64 = 16 << 20;
-/// Lines of a command that failed which are worth showing.
+/// Output lines shown for a failed command.
 const LAST_LINES: usize = 15;
 
-/// Runs a program with a file as its standard input if there is one; yields what it printed.
+/// Runs a program, optionally with a file as stdin, and returns its output.
 ///
 /// # Errors
-/// How it ended, with its last words.
+/// The exit status and last output lines.
 pub async fn said(words: &[String], input: Option<&Path>, within: Duration) -> Result<String, String> {
     let (program, arguments) = words.split_first().ok_or("cannot run: `reach` is empty")?;
     let fault = |path: &Path, error: io::Error| format!("needs {}: {error}", path.display());
@@ -25,7 +25,7 @@ pub async fn said(words: &[String], input: Option<&Path>, within: Duration) -> R
     let input = file.map_or_else(Stdio::null, Stdio::from);
     let mut command = Command::new(program);
     command.args(arguments).stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped());
-    // Ctrl-C at the terminal is for this program, which lets a command come to its end.
+    // Shield the command from Ctrl-C, so that it can finish.
     let child = command.process_group(0).kill_on_drop(true).spawn();
     let mut child = child.map_err(|error| format!("failed to start {program}: {error}"))?;
     let (output, errors) = (child.stdout.take(), child.stderr.take());
@@ -42,7 +42,7 @@ pub async fn said(words: &[String], input: Option<&Path>, within: Duration) -> R
 async fn text(pipe: Option<impl AsyncRead + Unpin>) -> String {
     let mut bytes = Vec::new();
     if let Some(pipe) = pipe {
-        // What came before a fault is worth having.
+        // Keep partial output after a read error.
         let _ = pipe.take(PRINTED_BYTES_MAX).read_to_end(&mut bytes).await;
     }
     String::from_utf8_lossy(&bytes).into_owned()
@@ -54,8 +54,7 @@ fn last_words(printed: &str, complained: &str) -> String {
     lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
 }
 
-/// A shell command that runs `command`, after it has started what undoes it later. It prints the file that is there until
-/// then.
+/// A shell command that schedules `undo`, then runs `command`. It prints the marker file's path.
 pub fn passing(command: &str, undo: &str, at_most: Duration) -> String {
     let seconds = at_most.as_secs_f64();
     let later = format!("sleep {seconds}; [ ! -e \"$0\" ] || {{ ( {undo}\n); rm -f \"$0\"; }}");
@@ -69,12 +68,12 @@ pub fn passing(command: &str, undo: &str, at_most: Duration) -> String {
     )
 }
 
-/// A shell command that undoes it now. Without the mark, what sleeps there does nothing more.
+/// A shell command that reverts the fault now. Removing the marker disarms the scheduled undo.
 pub fn ending(undo: &str, mark: &str) -> String {
     format!("( {undo}\n) && rm -f {}", quoted(mark))
 }
 
-/// A text as a shell reads it.
+/// Quotes text for a shell.
 pub fn quoted(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-@:=,".contains(&byte);
     match !text.is_empty() && text.bytes().all(is_plain) {

@@ -1,4 +1,4 @@
-//! Files, and commands that run on this machine in place of others.
+//! Tests of the file format, and of commands run locally.
 
 use super::*;
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ fn fleet(head: &str, machines: &[Machine]) -> Fleet {
     Fleet::parse(&written("/data", machines, Some(head)).unwrap()).unwrap()
 }
 
-/// A machine that is this one.
+/// A fleet whose machine is the local one.
 fn here() -> (Fleet, Machine) {
     let here = machine("here", "a", &["evenkeel-node"]);
     (fleet("reach = [\"sh\", \"-c\"]", std::slice::from_ref(&here)), here)

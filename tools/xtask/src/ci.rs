@@ -1,8 +1,8 @@
-//! `cargo xtask ci`: every check of a change, in the order that fails fastest.
+//! `cargo xtask ci`: all checks for a change, ordered to fail fast.
 //!
-//! It stops at the first failure. A step that cannot run is a failure, never a skip. The test and
-//! the demo commands are read from README.md. The demo and the benches run on the program that the tests
-//! have built, not on a release build as a newcomer's do: they look at answers, not at speed.
+//! It stops at the first failure. A step that cannot run fails rather than being skipped. The test and demo commands
+//! are read from README.md. The demo and benchmarks use the test build, not a release build, since they check
+//! correctness rather than speed.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -111,8 +111,7 @@ fn test(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     }
 }
 
-/// Does what a call of `cargo run --release` does, but without `--release`: with the program that the tests have built.
-/// Answers are looked at here, not speed.
+/// Runs a `cargo run --release` command with the test build instead; only correctness is checked.
 fn run_built(workspace: &Workspace, call: &Call) -> Result<(), Failure> {
     with_program(&workspace.program("debug")?, call).run(&workspace.root)
 }
@@ -124,7 +123,7 @@ fn with_program(program: &Path, call: &Call) -> Call {
     with
 }
 
-/// The call that README.md gives for `command`, which must stand there as a line of a fenced block.
+/// README.md's invocation of `command`, which must be a line in a fenced block.
 fn readme_command(workspace: &Workspace, command: &str) -> Result<Call, Failure> {
     let readme = workspace.read("README.md").map_err(|failure| Failure::not_run(command, failure))?;
     let found = fenced_lines(&readme).find(|line| *line == command).map(Call::new);

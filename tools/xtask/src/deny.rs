@@ -1,9 +1,8 @@
-//! `cargo xtask deny`: what deny.toml says, held on what cargo resolved.
+//! `cargo xtask deny`: enforces deny.toml on the resolved dependencies, without building.
 //!
-//! The file is in cargo-deny's own format, so that tool reads it too (advisories need it); this
-//! command checks licences, banned crates, sources and the line of reason of each direct
-//! dependency, and needs nothing built. Reasons are comments, `# reason: NAME — TEXT`, because
-//! cargo-deny refuses keys it does not know.
+//! Checks licences, banned crates, sources, and that each direct dependency has a reason. The file is in cargo-deny's
+//! format, so that tool can check advisories. Reasons are comments, `# reason: NAME — TEXT`, because cargo-deny rejects
+//! unknown keys.
 
 mod license;
 
@@ -87,7 +86,7 @@ enum Violation {
     Unused { package: String },
 }
 
-/// What the check looks at, so that tests can state it without cargo.
+/// The check's input, which tests can build without cargo.
 struct Dependencies {
     packages: Vec<Resolved>,
     /// Third-party crates that members name, of any kind.

@@ -1,4 +1,4 @@
-//! Why a command of `xtask` did not succeed, in words for the person who typed it.
+//! `xtask` errors.
 
 use std::path::PathBuf;
 

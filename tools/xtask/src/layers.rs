@@ -1,7 +1,7 @@
-//! `cargo xtask layers`: the dependency rules of ARCHITECTURE.md, held on what cargo resolved.
+//! `cargo xtask layers`: enforces the dependency rules of ARCHITECTURE.md.
 //!
-//! The rules are tables ([`rules`]), the judgement is a pure function over a small graph
-//! ([`check`]), and only [`graph`] knows cargo. A rule is changed in its table, with its reason.
+//! The rules are tables ([`rules`]), the checker is a pure function over a small graph ([`check`]), and only [`graph`]
+//! uses cargo. Change a rule in its table, with its reason.
 
 mod check;
 mod graph;

@@ -121,7 +121,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     }
 }
 
-/// Whether a call is told which program to test.
+/// Whether a call is passed the binary to test.
 fn tests_program(call: &Call) -> bool {
     call.environment.iter().any(|(name, _)| *name == "EVENKEEL_BINARY")
 }

@@ -1,6 +1,6 @@
-//! `cargo xtask`: the checks of this repository and its package, the same for a person and for CI.
+//! `cargo xtask`: repository checks and packaging, identical locally and in CI.
 //!
-//! One file a subcommand. It depends on no crate of the workspace, so it builds when they do not.
+//! One file per subcommand. It depends on no workspace crate, so it builds even when they do not.
 
 mod ci;
 mod deny;

@@ -1,7 +1,7 @@
-//! `cargo xtask package`: the Debian package of the release build.
+//! `cargo xtask package`: builds the Debian package of the release build.
 //!
-//! dpkg-deb packs a tree of files that is laid out here. cargo-deb does the same, but is a program of its own to install,
-//! and knows nothing of completions, manual pages and notices either.
+//! It lays out a tree for dpkg-deb. cargo-deb would be an extra install, and would not generate completions, manual
+//! pages or notices either.
 
 mod needs;
 mod notices;
@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::run::Call;
 use crate::workspace::Workspace;
 
-/// Files of the repository, and where they stand in the package.
+/// Repository files and their paths in the package.
 const FILES: [(&str, &str); 10] = [
     ("tools/package/postinst", "DEBIAN/postinst"),
     ("tools/package/prerm", "DEBIAN/prerm"),
@@ -74,19 +74,18 @@ pub fn run(workspace: &Workspace) -> Result<(), Failure> {
         installed_kib: size.split_whitespace().next().unwrap_or("0").to_owned(),
     };
     tree.write("DEBIAN/control", build.control())?;
-    // Whatever rights new files have here.
+    // Make permissions independent of the umask.
     Call::new("chmod --recursive u=rwX,go=rX").path(&tree.0).run(&workspace.root)?;
     let package = packages.join(format!("evenkeel_{}_{}.deb", build.version, build.architecture));
     let pack = Call::new("dpkg-deb --root-owner-group -Zxz --build").path(&tree.0).path(&package);
-    // The same commit makes the same package.
+    // Make the package reproducible.
     pack.with("SOURCE_DATE_EPOCH", seconds).run(&workspace.root)?;
     println!("{}", package.display());
     Ok(())
 }
 
-/// Fails if the program names libraries that a system may lack. It is looked at as the tests have built it: a release
-/// build is linked with the same ones. Which glibc it needs depends on the machine where it is built, so only packages
-/// are held to that.
+/// Fails if the binary links libraries that a system may lack. Checks the test build, which links the same ones as a
+/// release. The required glibc depends on the build machine, so it is checked only for packages.
 pub fn check_libraries(workspace: &Workspace) -> Result<(), Failure> {
     judge(&Needs::of(&workspace.program("debug")?, &workspace.root)?.foreign_libraries())
 }
@@ -124,7 +123,7 @@ fn lay_out(workspace: &Workspace, tree: &Tree, binary: &Path) -> Result<(), Fail
     Call::new("gzip --best --no-name --recursive").path(&pages).path(&changes).run(&workspace.root)
 }
 
-/// Asks git for the commit and its time, which make a version that rises, and for the same time in seconds.
+/// Queries git for the commit and its time, which form an increasing version, and for that time in seconds.
 fn commit_call() -> Call {
     let line = "git -c log.showSignature=false log -1 --abbrev=12 --date=format-local:%Y%m%d%H%M";
     let mut call = Call::new(line).with("TZ", "UTC");
@@ -148,7 +147,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Where a file of the package stands, in a directory that is there.
+    /// A package file's path; creates its parent directory.
     fn place(&self, path: &str) -> Result<PathBuf, Failure> {
         let path = self.0.join(path);
         let directory = path.parent().expect("it is below the tree");

@@ -13,7 +13,7 @@ pub struct Call {
     pub environment: Vec<(&'static str, String)>,
 }
 
-/// How a test program words its closing line.
+/// The format of a test program's summary line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Closing {
     /// `test result: ok. 3 passed; 0 failed; …`, one for each test binary
@@ -22,7 +22,7 @@ pub enum Closing {
     Plain,
 }
 
-/// Tests counted in the closing lines of test programs.
+/// Test counts from summary lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TestCounts {
     pub passed: u64,
@@ -55,8 +55,7 @@ impl Call {
     fn command(&self, directory: &Path) -> Command {
         let mut command = Command::new(&self.words[0]);
         command.args(&self.words[1..]).current_dir(directory).stdin(Stdio::null());
-        // `cargo run` describes this package to us; build scripts of others must not see that, or
-        // they run again.
+        // Hide the package variables that `cargo run` sets, or other crates' build scripts would rerun.
         for (name, _) in std::env::vars_os() {
             let name = name.to_string_lossy();
             if ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_", "CARGO_CRATE_"]
@@ -77,7 +76,7 @@ impl Call {
         self.judge(status.map_err(|error| Failure::not_run(self.line(), error))?)
     }
 
-    /// Runs to the end, and yields what it prints on standard output.
+    /// Runs to completion and returns stdout.
     pub fn output(&self, directory: &Path) -> Result<Vec<u8>, Failure> {
         println!("$ {}", self.line());
         let output = self.command(directory).stderr(Stdio::inherit()).output();
@@ -123,7 +122,7 @@ impl Call {
 }
 
 impl TestCounts {
-    /// Adds the counts of a closing line; other lines add nothing.
+    /// Adds the counts of a summary line; ignores other lines.
     pub fn add_line(&mut self, line: &str, closing: Closing) {
         let line = line.trim();
         let (counts, separator) = match (closing, line.strip_prefix("test result: ")) {

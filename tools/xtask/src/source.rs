@@ -1,9 +1,8 @@
-//! Rust source as the checks see it: comments and literals blanked, lengths and line numbers kept.
+//! Masks comments and literals in Rust source, preserving offsets and line numbers.
 //!
-//! A full parser would be exact and slow to build; these checks need only braces, words and
-//! function heads, so a scanner over the masked text is enough. It knows every way in which Rust
-//! can hide a brace: nested comments, strings, raw strings, byte and C strings, characters.
-//! It refuses to know types, macros and name resolution.
+//! A full parser would be slow to build, and the checks need only braces, words and function signatures. The scanner
+//! handles everything that can hide a brace: nested comments, characters, and plain, raw, byte and C strings. It
+//! ignores types, macros and name resolution.
 
 use std::ops::Range;
 

@@ -1,8 +1,7 @@
-//! `cargo xtask tidy`: what no compiler checks about the text of the repository.
+//! `cargo xtask tidy`: textual checks of the repository.
 //!
-//! Module docs, file and function lengths without tests, markers of unfinished work, paths and
-//! hosts of somebody's machine. Lengths past the soft limits are listed for the reader; only those
-//! past the hard limits fail.
+//! Checks module docs, file and function lengths (excluding tests), markers of unfinished work, and machine-specific
+//! paths and hosts. Soft length limits warn; hard limits fail.
 
 use std::ops::Range;
 use std::path::Path;
@@ -11,7 +10,7 @@ use crate::failure::Failure;
 use crate::source;
 use crate::workspace::Workspace;
 
-/// Lines without tests past which a file, or a function, is listed, and past which it fails.
+/// Soft and hard line limits for a file or function, excluding tests.
 struct Limit {
     soft_lines: usize,
     hard_lines: usize,
@@ -26,7 +25,7 @@ const MARKERS: [&str; 3] = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("
 /// Code that must not be committed, in masked source.
 const LEFTOVERS: [&str; 2] = ["#[ignore", concat!("dbg", "!(")];
 
-/// Beginnings of paths that exist only on somebody's machine.
+/// Prefixes of machine-specific paths.
 const MACHINE_PATHS: [&str; 3] = [concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/wo", "rk/")];
 
 /// Package registries; builds take them from the clients' own configuration.
@@ -40,7 +39,7 @@ const REGISTRY_HOSTS: [&str; 7] = [
     concat!("proxy.golang", ".org"),
 ];
 
-/// Something worth a look, or wrong.
+/// A warning or an error.
 #[derive(Debug, PartialEq, Eq)]
 struct Finding {
     path: String,
@@ -80,7 +79,7 @@ impl Finding {
     }
 }
 
-/// Prints each finding; fails when one of them is more than long.
+/// Prints all findings. Fails unless they are all length warnings.
 pub fn run(workspace: &Workspace) -> Result<(), Failure> {
     let mut violations = 0;
     let (mut rust_files, mut rust_lines) = (0, 0);
@@ -205,7 +204,7 @@ fn begins_path(text: &str, offset: usize) -> bool {
     !before.is_some_and(|c| c.is_alphanumeric() || "._-~*}>)".contains(c))
 }
 
-/// Files that hold only tests are measured by nobody.
+/// Test-only files have no length limits.
 fn is_test_file(path: &str) -> bool {
     path.split('/').any(|part| part == "tests" || part == "tests.rs" || part.ends_with("_tests.rs"))
 }

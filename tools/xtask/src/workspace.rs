@@ -1,6 +1,4 @@
-//! The workspace a check looks at: its root, its manifest, what cargo and git say about it.
-//!
-//! Nothing here judges; the checks do.
+//! The workspace under check: its root, manifest, and cargo and git metadata.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -45,7 +43,7 @@ impl Workspace {
         Ok(command.exec()?)
     }
 
-    /// What `cargo run` starts, where builds with a profile leave it.
+    /// The path of the main binary for a build profile.
     pub fn program(&self, profile: &str) -> Result<PathBuf, Failure> {
         let metadata = self.metadata()?;
         let packages = metadata.workspace_default_packages();

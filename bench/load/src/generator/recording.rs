@@ -1,7 +1,6 @@
-//! What a load has seen: latencies over time, how punctual it was, and what went wrong.
+//! Results of a load: latency over time, scheduling lag and errors.
 //!
-//! Memory is bounded however long a load lasts. When there are too many turns, each two of them become one, and turns
-//! are twice as long from then on.
+//! Memory is bounded: when there are too many time buckets, adjacent pairs are merged and the bucket width doubles.
 
 use super::Ended;
 use crate::Backlog;
@@ -11,43 +10,43 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// Most turns that are kept.
+/// Maximum number of time buckets.
 const TURNS_MAX: usize = 1024;
-/// Longest latency that is recorded exactly; longer ones count as this.
+/// Longer latencies are clamped to this.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
-/// Significant digits of latencies, so that they are right to 1 %.
+/// Significant digits, for 1 % precision.
 const DIGITS: u8 = 2;
-/// The code of operations that were due while too many others were in flight.
+/// Error code of operations dropped at the in-flight limit.
 const NOT_BEGUN: &str = "not begun";
 
-/// What became of all operations of a load. Each belongs to the turn in which it was due.
+/// Results of all operations, bucketed by scheduled time.
 #[derive(Debug)]
 pub struct Recording {
     began: Instant,
     kinds: &'static [&'static str],
     turn: Duration,
-    /// By time; in each turn one for each kind.
+    /// Indexed by time bucket, then by kind.
     turns: Vec<Vec<Latencies>>,
     lateness: Latencies,
     faults: BTreeMap<&'static str, Faults>,
     backlog: Backlog,
 }
 
-/// Operations that went wrong in the same way.
+/// Failures with the same code.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Faults {
-    /// How many.
+    /// Number of failures.
     pub count: u64,
-    /// What the first of them said.
+    /// The first error message.
     pub first: String,
 }
 
-/// The figures of some operations, times in milliseconds.
+/// Summary statistics, with times in milliseconds.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 pub struct Figures {
-    /// Operations that succeeded; the percentiles are theirs.
+    /// Successful operations. The percentiles cover only these.
     pub successes: u64,
-    /// Operations that did not.
+    /// Failed operations.
     pub failures: u64,
     /// The median.
     pub p50_ms: f64,
@@ -55,12 +54,12 @@ pub struct Figures {
     pub p99_ms: f64,
     /// The 99.9th percentile.
     pub p999_ms: f64,
-    /// The longest time that an operation took, whether it succeeded or not.
+    /// Maximum latency, including failed operations.
     pub longest_ms: f64,
 }
 
 impl Recording {
-    /// Nothing seen yet. All times count from `began`; the figures of a turn are kept together.
+    /// Creates an empty recording. Times are relative to `began`; `turn` is the initial bucket width.
     pub fn new(began: Instant, kinds: &'static [&'static str], turn: Duration) -> Recording {
         assert!(turn > Duration::ZERO, "a turn has a length");
         Recording {
@@ -79,17 +78,17 @@ impl Recording {
         self.began
     }
 
-    /// How long a turn is by now.
+    /// The current bucket width.
     pub fn turn(&self) -> Duration {
         self.turn
     }
 
-    /// The figures of one kind for each turn, with its beginning.
+    /// Start time and statistics of each bucket, for one kind.
     pub fn over_time(&self, kind: usize) -> impl Iterator<Item = (Duration, Figures)> {
         self.beginnings().map(move |(from, turn)| (from, turn[kind].figures()))
     }
 
-    /// The figures of one kind for all turns that begin in this period.
+    /// Statistics of one kind over the buckets that start in `period`.
     pub fn figures(&self, kind: usize, period: Range<Duration>) -> Figures {
         let mut all = Latencies::new();
         let turns = self.beginnings().filter(|(from, _)| period.contains(from));
@@ -97,38 +96,38 @@ impl Recording {
         all.figures()
     }
 
-    /// How much later than they were due operations began. This is part of their latencies.
+    /// Scheduling lag, which is included in the latencies.
     pub fn lateness(&self) -> Figures {
         self.lateness.figures()
     }
 
-    /// What went wrong, by the code of the fault.
+    /// Failures by error code.
     pub fn faults(&self) -> &BTreeMap<&'static str, Faults> {
         &self.faults
     }
 
-    /// Since when operations have come faster than the target ends them, if they have.
+    /// When arrivals began to outpace completions, if ever.
     pub fn overloaded_since(&self) -> Option<Duration> {
         self.backlog.overloaded_since()
     }
 
-    /// An operation is due while so many others have not ended.
+    /// Records a scheduled operation and the backlog at that time.
     pub(super) fn due(&mut self, due: Duration, unended: usize) {
         self.backlog.note(due, unended);
     }
 
-    /// An operation that is due is left out, because there is no room for it.
+    /// Records an operation dropped at the in-flight limit.
     pub(super) fn leave_out(&mut self, due: Duration) {
         self.backlog.overflow(due);
         self.fault(NOT_BEGUN, "too many others were in flight");
     }
 
-    /// An operation has begun, this much later than it was due.
+    /// Records an operation's scheduling lag.
     pub(super) fn begin(&mut self, lateness: Duration) {
         self.lateness.success(lateness);
     }
 
-    /// An operation has ended, so long after it was due.
+    /// Records a completion, `took` after its scheduled time.
     pub fn end(&mut self, due: Duration, took: Duration, Ended { kind, result }: Ended) {
         let latencies = &mut self.turn_of(due)[kind];
         match result {
@@ -140,7 +139,7 @@ impl Recording {
         }
     }
 
-    /// No further operation will be due.
+    /// Records the end of the schedule.
     pub(super) fn close(&mut self) {
         self.backlog.end(self.began.elapsed());
     }
@@ -171,7 +170,7 @@ impl Recording {
         usize::try_from(due.as_nanos() / self.turn.as_nanos()).unwrap_or(usize::MAX)
     }
 
-    /// Makes one turn of each two.
+    /// Merges adjacent pairs of buckets.
     fn halve(&mut self) {
         self.turn *= 2;
         let mut turns = std::mem::take(&mut self.turns).into_iter();
@@ -281,7 +280,7 @@ mod tests {
         let mut recording = recording();
         let turns = TURNS_MAX as u32;
         (0..3 * turns).for_each(|second| recording.end(SECOND * second, ms(1), ended(0)));
-        // One that was due long ago ends late.
+        // An operation scheduled long ago completes late.
         recording.end(SECOND, ms(9_999_999), ended(0));
         assert_eq!(recording.turn(), 4 * SECOND);
         let counts: Vec<u64> = recording.over_time(0).map(|(_, turn)| turn.successes).collect();

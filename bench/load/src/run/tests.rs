@@ -1,4 +1,4 @@
-//! Plans carried out on a system in memory. They count operations, and judge no time.
+//! Runs plans against an in-memory target. The tests assert counts, not timings.
 
 use super::*;
 use crate::memory::{self, Answer, Memory};
@@ -18,12 +18,12 @@ fn open(per_second: f64) -> Pace {
     Pace::Open { from_per_second: per_second, to_per_second: per_second }
 }
 
-/// One stretch of gets, on two threads.
+/// One stage of gets, on two threads.
 fn plan(pace: Pace, lasts: Duration) -> Plan {
     Plan { threads: 2, ..memory::plan(pace, lasts) }
 }
 
-/// Everything that has ended.
+/// Runs the plan and returns the merged results.
 fn carry_out(target: &Memory, plan: &Plan) -> Interval {
     carry_out_until(target, plan, &AtomicBool::new(false))
 }
@@ -93,7 +93,7 @@ fn what_is_due_while_too_many_are_in_flight_is_left_out_and_marks_the_load() {
     let slow = carry_out(&Memory::new(|_| Answer::After(ms(30))), &plan);
     assert!(slow.left_out > 0 && slow.begun + slow.left_out == 100, "{} left out", slow.left_out);
     assert_eq!((slow.is_overloaded, slow.was_gone), (true, false));
-    // To ask this one for less would not help.
+    // A lower rate would not help this target.
     let dead = carry_out(&Memory::new(|_| Answer::Never), &plan);
     assert_eq!((dead.begun, dead.left_out), (4, 96));
     assert_eq!((dead.is_overloaded, dead.was_gone), (false, true));
@@ -139,7 +139,7 @@ fn each_item_is_put_once_even_if_the_target_refuses_some_at_first() {
     assert_eq!((put.collect::<BTreeSet<u64>>().len() as u64, seen.prepared), (1_000, 1));
 }
 
-/// Puts two items into a target. Yields what has ended, and how often they were tried.
+/// Preloads two items. Returns the results and the number of attempts.
 fn put_two(target: &Memory) -> (Interval, usize) {
     let plan = Plan { timeout: ms(1_800), in_flight_max: 2, ..plan(Pace::Closed, HOUR) };
     let dataset = Dataset { items: 2, ..plan.dataset.clone() };

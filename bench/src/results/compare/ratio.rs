@@ -1,27 +1,26 @@
-//! How figures have changed, and how far that may be chance.
+//! Ratios with bootstrap confidence intervals.
 //!
-//! What was measured is drawn again at random, many times, and each time the ratio is taken anew. The interval has 95 % of
-//! those ratios. So nothing is assumed about how figures are distributed (Efron: "Bootstrap methods: another look at the
-//! jackknife", 1979). The same figures always give the same interval.
+//! The interval covers 95 % of the resampled ratios and assumes no distribution (Efron, "Bootstrap methods: another
+//! look at the jackknife", 1979). It is deterministic for given samples.
 
 use crate::random::Random;
 use crate::report::median;
 use std::fmt;
 
-/// How often is drawn again.
+/// Number of resamples.
 const DRAWS: usize = 1_000;
 const SEED: u64 = 32;
-/// Of fewer figures nothing follows: all of them may lie on the same side by chance.
+/// Fewer samples are inconclusive: all could fall on one side by chance.
 const FIGURES_MIN: usize = 6;
 
-/// Figures after a change, as a multiple of those before it.
+/// A metric after a change, relative to before.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Ratio {
-    /// The ratio of the medians, or for pairs the median of the ratios; not a number if there are no figures.
+    /// The ratio of medians, or for pairs the median ratio; NaN without samples.
     pub median: f64,
-    /// The least that it may be, with a certainty of 95 %; 0 if there are too few figures.
+    /// Lower 95 % confidence bound; 0 with too few samples.
     pub low: f64,
-    /// The most that it may be; infinite if there are too few figures.
+    /// Upper confidence bound; infinite with too few samples.
     pub high: f64,
 }
 
@@ -34,12 +33,12 @@ pub enum Verdict {
     Better,
     /// All of it is within the threshold.
     Same,
-    /// More figures are needed.
+    /// More samples are needed.
     Unclear,
 }
 
 impl Ratio {
-    /// What it means if a change of this part (0.05 for 5 %) does not matter.
+    /// Classifies the ratio, ignoring changes within `threshold` (0.05 for 5 %).
     pub fn verdict(self, is_more_better: bool, threshold: f64) -> Verdict {
         let (least, most) = (1.0 - threshold, 1.0 + threshold);
         match (self.high < least, self.low > most) {
@@ -60,7 +59,7 @@ impl fmt::Display for Ratio {
     }
 }
 
-/// Compares figures of which each two were measured side by side, before and after the change.
+/// Compares paired (before, after) samples.
 pub fn paired(pairs: &[(f64, f64)]) -> Ratio {
     let ratios = pairs.iter().map(|(before, after)| after / before);
     let ratios: Vec<f64> = ratios.filter(|ratio| !ratio.is_nan()).collect();
@@ -69,7 +68,7 @@ pub fn paired(pairs: &[(f64, f64)]) -> Ratio {
     ratio(ratios.len(), median(ratios.clone()), again)
 }
 
-/// Compares figures of two runs.
+/// Compares independent samples of two runs.
 pub fn unpaired(before: &[f64], after: &[f64]) -> Ratio {
     let of = |before: Vec<f64>, after: Vec<f64>| Some(median(after)? / median(before)?);
     let mut random = Random(SEED);
@@ -87,7 +86,7 @@ fn ratio(count: usize, median: Option<f64>, again: impl FnMut() -> Option<f64>) 
     Ratio { median, low: drawn[DRAWS / 40], high: drawn[DRAWS - 1 - DRAWS / 40] }
 }
 
-/// As many figures, drawn from these; some are drawn several times.
+/// Resamples with replacement.
 fn draw(figures: &[f64], random: &mut Random) -> Vec<f64> {
     let one = |_: &f64| figures[random.below(figures.len() as u64) as usize];
     figures.iter().map(one).collect()
@@ -97,7 +96,7 @@ fn draw(figures: &[f64], random: &mut Random) -> Vec<f64> {
 mod tests {
     use super::*;
 
-    /// Figures from 95 to 105 that nothing but chance tells apart.
+    /// Random samples between 95 and 105.
     fn figures(seed: u64, count: usize) -> Vec<f64> {
         let mut random = Random(seed);
         (0..count).map(|_| 95.0 + random.below(10_000) as f64 / 1_000.0).collect()

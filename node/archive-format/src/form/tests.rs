@@ -1,4 +1,4 @@
-//! Objects are read as they were written, and their bytes are frozen.
+//! Round-trip and golden-byte tests of archive objects.
 
 use super::*;
 use evenkeel_model::hex::Hex;
@@ -12,7 +12,7 @@ const FOLDER: Folder =
 const GENERATION: Generation = Generation(0x14);
 const BEFORE: Position = Position { slot: Slot(4), checksum: 0x21 };
 
-/// Records of entries behind a place, each with one item, as a member has them that was told late what is chosen.
+/// Records of single-item entries after a position, as stored by a member that learned late what is chosen.
 fn records(before: Position, times: &[u64]) -> Vec<u8> {
     let operations = [Operation::Put { key: Rc::from(*b"key"), image: Rc::from(*b"image") }];
     let mut payload = vec![0; payload_bytes(&operations, b"")];
@@ -38,7 +38,7 @@ fn records(before: Position, times: &[u64]) -> Vec<u8> {
     records
 }
 
-/// Parts and manifest of a base with these items.
+/// Parts and manifest of a snapshot with these items.
 fn base(items: &[(Vec<u8>, Vec<u8>)]) -> (Vec<(PartName, Bytes)>, (BaseName, Bytes)) {
     let mut parts = Parts::new(FOLDER, GENERATION, Slot(6), 0x41);
     let mut objects: Vec<_> = items.iter().filter_map(|(key, image)| parts.add(key, image)).collect();

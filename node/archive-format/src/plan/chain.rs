@@ -1,7 +1,7 @@
-//! Which logs of a partition follow each other.
+//! Chains a partition's log objects.
 //!
-//! Names tell for sure whether a log begins where another one ends. If two overlap, only their content tells whether they
-//! have the same entries there. So overlaps are the last choice, and those that have turned out to be none are left out.
+//! Names prove that one log starts where another ends, but only content shows whether overlapping logs agree. So
+//! overlaps are the last resort, and those found to diverge are excluded.
 
 use super::Plan;
 use crate::names::{BaseName, Folder, LogName};
@@ -13,20 +13,20 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// An entry, by its slot and checksum, and a log that has another one in that slot.
+/// An entry (slot, checksum) and a log that has a different entry in that slot.
 pub type Joint = (Slot, u128, LogName);
 
 /// An entry, by its slot and checksum, and whether it is known to be the last one because the partition was split.
 pub(super) type Place = (Slot, u128, bool);
 
-/// The best way to a place.
+/// The cheapest path to a position.
 #[derive(Clone, Copy)]
 struct Step {
-    /// Overlaps on the way, and logs.
+    /// Numbers of overlaps and logs on the path.
     cost: (u32, u32),
     /// The greatest timestamp up to here.
     time: Timestamp,
-    /// The place before, and the log that leads here from there.
+    /// The previous position and the log that leads here from it.
     from: Option<(Place, usize)>,
 }
 
@@ -40,11 +40,11 @@ struct Log {
 #[derive(Default)]
 pub(super) struct Names {
     logs: Vec<Log>,
-    /// Most entries in one of them.
+    /// The largest entry count of any of them.
     longest: u64,
 }
 
-/// All places to which logs lead.
+/// All positions reachable through logs.
 pub(super) struct Chains<'a> {
     names: &'a Names,
     until: Until,
@@ -52,14 +52,15 @@ pub(super) struct Chains<'a> {
 }
 
 impl Names {
-    /// Adds an object that was listed behind the others. One that cannot be used still shows that there were entries.
+    /// Adds the next listed object. An unusable one still proves that its entries existed.
     pub fn add(&mut self, object: &Stored, is_usable: bool) {
         let Some(name) = LogName::parse(&object.name) else { return };
         self.longest = self.longest.max(name.last.0 - name.first.0 + 1);
         self.logs.push(Log { name, bytes: object.bytes, is_usable });
     }
 
-    /// Where logs lead from the end of a way. None leads on from another place where what is wanted is there.
+    /// The positions reachable from the end of a plan. Except for the start, positions that satisfy the target are not
+    /// expanded.
     pub fn chains(&self, way: &Plan, until: Until, apart: &BTreeSet<Joint>) -> Chains<'_> {
         let begin = (way.end.slot, way.end.checksum, false);
         let step = Step { cost: (0, 0), time: way.time, from: None };
@@ -67,11 +68,11 @@ impl Names {
         let mut at = begin;
         loop {
             let step = chains.steps[&at];
-            // That the partition ends where the way does is said by a log.
+            // Only a log can show that the partition ends where the plan does.
             if !at.2 && (at == begin || !chains.is_there(&at, &step)) {
                 self.go_on(at, step, apart, &mut chains.steps);
             }
-            // Each log leads to a greater place, so the best way to the next one is known.
+            // Logs only lead forward, so the cheapest path to the next position is final.
             match chains.steps.range((Excluded(at), Unbounded)).next() {
                 Some((next, _)) => at = *next,
                 None => return chains,
@@ -79,7 +80,7 @@ impl Names {
         }
     }
 
-    /// Adds the places to which single logs lead from one.
+    /// Adds the positions one log away from `at`.
     fn go_on(&self, at: Place, step: Step, apart: &BTreeSet<Joint>, steps: &mut BTreeMap<Place, Step>) {
         let (slot, checksum, _) = at;
         let from = self.logs.partition_point(|log| log.name.last < slot);
@@ -104,8 +105,8 @@ impl Names {
 }
 
 impl Chains<'_> {
-    /// The best place at which what is wanted is there, with `true`. For a `whole` that was split before that, it is the last
-    /// one, with `false`.
+    /// The best position that satisfies the target, with `true`. For an ancestor (`whole`) that split earlier, its last
+    /// position, with `false`.
     pub fn goal(&self, whole: bool) -> Option<(Place, bool)> {
         let is_end = |place: &Place, step: &Step| {
             let is_before = match self.until {
@@ -119,23 +120,23 @@ impl Chains<'_> {
         end.or_else(|| Some((self.best(|place, step| self.is_there(place, step))?, true)))
     }
 
-    /// The last place to which logs lead.
+    /// The farthest reachable position.
     pub fn farthest(&self) -> Place {
         let last = self.steps.iter().max_by_key(|(place, step)| (place.0, Reverse(step.cost)));
         *last.expect("there is where it began").0
     }
 
-    /// The entries that are missing behind a place, if there are later ones.
+    /// The missing slots after a position, if later entries exist.
     pub fn missing(&self, behind: Place, bases: &[BaseName]) -> Option<(Slot, Slot)> {
         let next = behind.0.next();
         let logs = self.names.logs.iter().map(|log| &log.name).filter(|name| name.last >= next);
-        // Of a log that cannot be used all is missing.
+        // An unusable log counts as entirely missing.
         let until = |name: &LogName| if name.first > next { Slot(name.first.0 - 1) } else { name.last };
         let bases = bases.iter().map(|base| base.slot).filter(|slot| *slot >= next);
         logs.map(until).chain(bases).min().map(|last| (next, last))
     }
 
-    /// The way from where it began on to a place.
+    /// Extends the plan to a position.
     pub fn way(&self, mut way: Plan, folder: Folder, to: Place) -> Plan {
         let (mut at, mut legs) = (to, Vec::new());
         while let Some((before, index)) = self.steps[&at].from {
@@ -154,7 +155,7 @@ impl Chains<'_> {
         match self.until {
             Until::End => false,
             Until::Slot(slot) => place.0 >= slot,
-            // Nothing comes behind the end.
+            // No entry follows a split.
             Until::Time(time) => step.time > time || place.2,
         }
     }

@@ -1,4 +1,4 @@
-//! Takes in the entries of logs, one behind the other.
+//! Applies log entries in order.
 
 use super::Fault;
 use crate::cut::{Cut, Share};
@@ -13,18 +13,18 @@ use evenkeel_host::Objects;
 use evenkeel_record::record::{RecordHeader, RecordKind, RecordView, stored_checksum};
 use evenkeel_record::{PayloadView, Position};
 
-/// Keys from one on, up to another one.
+/// A key range.
 pub(super) struct Range {
     pub lower: Vec<u8>,
     pub upper: Option<Vec<u8>>,
 }
 
-/// How far logs were read.
+/// Log replay state.
 pub(super) struct Reading<'a, S> {
-    /// The last entry that was taken in.
+    /// The last applied entry.
     pub at: Position,
     pub cut: Cut,
-    /// The keys that are wanted. Those that go to the other half when a partition is split are not.
+    /// The target key range. A split removes the sibling's keys from it.
     pub range: Range,
     pub newest: Newest<'a, S>,
 }
@@ -36,7 +36,7 @@ impl Range {
 }
 
 impl<'a, S: Objects> Reading<'a, S> {
-    /// Begins with the base of a plan.
+    /// Starts at the plan's snapshot.
     pub fn begin(wanted: &Wanted, plan: &Plan, newest: Newest<'a, S>) -> Reading<'a, S> {
         let (at, time) = match plan.base {
             Some((_, base)) => (Position { slot: base.slot, checksum: base.checksum }, base.time),
@@ -46,8 +46,8 @@ impl<'a, S: Objects> Reading<'a, S> {
         Reading { at, cut: Cut::new(wanted.until, at, time), range, newest }
     }
 
-    /// Takes in the entries of a log that come behind those before. `next` has the log behind it; behind the last one, it is
-    /// the wanted partition.
+    /// Applies the log's entries that are not applied yet. `next` is the next log's folder, or the target partition's
+    /// after the last log.
     pub async fn read(
         &mut self,
         (folder, name): &(Folder, LogName),
@@ -79,12 +79,12 @@ impl<'a, S: Objects> Reading<'a, S> {
         if before != (Position { slot: name.last, checksum: name.after }) {
             return Err(spoilt(FormFault::Spoilt("its last entry does not match its name")));
         }
-        // What ends before the split is that of the whole.
+        // A restore point before the split belongs to the parent.
         if next != *folder && name.is_end && self.cut.at == self.at {
             let mut halves = last.and_then(|last| halves_in(&last)).into_iter().flatten();
             match halves.find(|half| half.id == next.partition) {
                 Some(half) => self.clip(half.lower, half.upper),
-                // The wanted partition may come of a half that was itself split later.
+                // The target may descend from a child that was split again.
                 None if is_last => {}
                 None => {
                     return Err(spoilt(FormFault::Spoilt("the next partition is not one of its children")));
@@ -106,7 +106,7 @@ impl<'a, S: Objects> Reading<'a, S> {
         Ok(())
     }
 
-    /// Goes on with a half of the partition.
+    /// Narrows the range to a child partition.
     fn clip(&mut self, lower: Vec<u8>, upper: Option<Vec<u8>>) {
         let Range { lower: from, upper: to } = &mut self.range;
         *from = lower.max(std::mem::take(from));

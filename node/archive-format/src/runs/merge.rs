@@ -1,4 +1,4 @@
-//! Sorted sources of items, read as one: a base, then runs, then what is in memory. Each is newer than the one before.
+//! Merges sorted item sources, from oldest to newest: a snapshot, runs, memory.
 
 use super::{Images, first_items, open_piece};
 use crate::form::{Base, BasePart, FormFault, open_part, take_item};
@@ -9,17 +9,17 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::vec;
 
-/// Items in memory are handed on in pieces of about so many bytes.
+/// Approximate chunk size for in-memory items.
 const MEMORY_PIECE_BYTES: usize = 256 * 1024;
 
-/// Why a merge cannot go on.
+/// Why a merge failed.
 #[derive(Debug)]
 pub(crate) enum MergeFault {
-    /// The base is not whole: the name of its manifest, and why.
+    /// The snapshot is not intact: its manifest's name, and the reason.
     Base(String, String),
-    /// A store did not do its part.
+    /// A store request failed.
     Store(ObjectError),
-    /// A part of the base is newer than this program.
+    /// A snapshot part was written by a newer version.
     Later(FormFault),
 }
 
@@ -29,7 +29,7 @@ impl From<ObjectError> for MergeFault {
     }
 }
 
-/// The parts of a base that hold a range of keys.
+/// The snapshot parts that cover a key range.
 pub(crate) struct BaseParts {
     folder: Folder,
     /// The name of its manifest.
@@ -53,7 +53,7 @@ impl BaseParts {
         BaseParts { folder, name: name.in_folder(folder), parts: parts.collect::<Vec<_>>().into_iter() }
     }
 
-    /// The items of the next part; nothing behind the last one.
+    /// The next part's items; `None` after the last.
     pub async fn next(&mut self, store: &impl Objects) -> Result<Option<Bytes>, MergeFault> {
         let Some(part) = self.parts.next() else { return Ok(None) };
         let name = part.name.in_folder(self.folder);
@@ -69,7 +69,7 @@ impl BaseParts {
         }
     }
 
-    /// Says that a part which was read makes no sense.
+    /// The error for a malformed part.
     pub fn spoilt(&self, fault: FormFault) -> MergeFault {
         MergeFault::Base(self.name.clone(), fault.to_string())
     }
@@ -84,7 +84,7 @@ enum Origin {
 
 struct Source {
     origin: Origin,
-    /// Items that were read, behind the next one.
+    /// Buffered items after the next one.
     items: Bytes,
     /// The image of the next one.
     image: Option<Bytes>,
@@ -100,7 +100,7 @@ pub(crate) struct Merge<'a, O, S> {
 }
 
 impl<'a, O: Objects, S: Objects> Merge<'a, O, S> {
-    /// `runs` have the names of their pieces; the oldest one comes first.
+    /// `runs` holds each run's chunk names, oldest run first.
     pub async fn begin(
         store: &'a O,
         scratch: &'a S,
@@ -118,7 +118,7 @@ impl<'a, O: Objects, S: Objects> Merge<'a, O, S> {
         Ok(merge)
     }
 
-    /// The next key with its newest image; without one the item is deleted.
+    /// The next key with its newest image, or `None` for a tombstone.
     pub async fn next(&mut self) -> Result<Option<(Bytes, Option<Bytes>)>, MergeFault> {
         let Some((Reverse(key), newest)) = self.next.pop() else { return Ok(None) };
         let image = self.sources[newest].image.take();

@@ -1,7 +1,7 @@
-//! Which partitions that were split can go.
+//! Decides which parent partitions can be deleted.
 //!
-//! A half is rebuilt from what the whole held, until it has a base of its own that is old enough. Then the whole is not
-//! needed, unless a time from before the split is.
+//! A child is rebuilt from its parent until it has an old enough snapshot of its own. After that, the parent is needed
+//! only for times before the split.
 
 use super::Times;
 use super::needs::Object;
@@ -11,17 +11,17 @@ use evenkeel_host::{Mistake, Stored};
 use evenkeel_model::{PartitionId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is known of a partition by the names of its objects.
+/// A partition's state, derived from its object names.
 #[derive(Clone, Copy, Debug, Default)]
 struct Member {
     parent: Option<PartitionId>,
-    /// The time of its first base.
+    /// The time of its first snapshot.
     first_base: Option<Timestamp>,
     /// When it was split.
     end: Option<Timestamp>,
-    /// The greatest time of all.
+    /// Its greatest timestamp.
     last: Timestamp,
-    /// Whether it has more than what says where it comes from and what has become of it.
+    /// Whether it has objects besides those that record its parent and children.
     has_content: bool,
 }
 
@@ -29,12 +29,12 @@ struct Member {
 #[derive(Debug, Default)]
 pub(super) struct Family {
     members: BTreeMap<PartitionId, Member>,
-    /// The halves of each that was split, as far as they say where they come from.
+    /// The children of each split partition, from their parent markers.
     halves: BTreeMap<PartitionId, Vec<PartitionId>>,
 }
 
 impl Family {
-    /// Takes note of a partition and its objects.
+    /// Records a partition and its objects.
     pub fn add(&mut self, partition: PartitionId, objects: &[&Stored]) {
         let mut member = Member::default();
         for object in objects {
@@ -49,7 +49,7 @@ impl Family {
                     member.last = member.last.max(log.time);
                 }
                 Object::Log(log) => member.add(log.time),
-                // Those of a base that is being stored may be all there is of a new table.
+                // A new table may have only the parts of a snapshot still being uploaded.
                 Object::Part(_) | Object::Kept => {
                     member.add(Timestamp(object.modified_ms.saturating_mul(1_000_000)));
                 }
@@ -67,11 +67,11 @@ impl Family {
         self.members.values().map(|member| member.last).max().unwrap_or_default()
     }
 
-    /// The partitions that were split and that no time needs any more. With `true` it must still be known where each comes
-    /// from and what has become of it: the partition that it comes from is needed.
+    /// The split partitions that no restorable time needs. `true` means that its lineage must be kept, because its own
+    /// parent is needed.
     pub fn needless(&self, times: &Times, errs: &dyn Fn(Mistake) -> bool) -> Vec<(PartitionId, bool)> {
         let (mut needless, mut gone) = (Vec::new(), BTreeSet::new());
-        // Ids rise from wholes to halves.
+        // Children have higher ids than their parents.
         for (&id, member) in &self.members {
             let Some(end) = member.end else { continue };
             let is_tidied = errs(mistakes::PARENT_TIDIED) && end < times.from;
@@ -102,7 +102,7 @@ impl Family {
         times.from <= end || needs(times.from) || times.moments.iter().any(|time| needs(*time))
     }
 
-    /// Whether both halves of a partition can be rebuilt without it, as of a time behind its end.
+    /// Whether both children can be rebuilt without the parent, as of a time after the split.
     fn halves_do(&self, whole: PartitionId, time: Timestamp) -> bool {
         let does = |id: &PartitionId| {
             let half = &self.members[id];
@@ -114,7 +114,7 @@ impl Family {
 }
 
 impl Member {
-    /// Takes note of content as of a time.
+    /// Records content as of a time.
     fn add(&mut self, time: Timestamp) {
         self.last = self.last.max(time);
         self.has_content = true;

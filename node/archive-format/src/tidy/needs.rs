@@ -1,9 +1,9 @@
-//! Which objects of a partition the times need to which it must stay restorable.
+//! Which of a partition's objects are needed to restore its retained times.
 //!
 //! ```text
-//! spare        sure base     T                    a later one
+//! spare    verified snapshot T                    a later one
 //!   │── log ──── log ── log ─┼─ log ── log ── … ── log
-//!   └───────────────── stays ───────────────────────┘        for a window, all that comes behind stays too
+//!   └──────────────── retained ─────────────────────┘        a recovery window also retains everything later
 //! ```
 
 use super::Times;
@@ -15,18 +15,17 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Later entries tell what became of transactions that were open at a time. None is open for so long, in nanoseconds.
+/// Upper bound on how long a transaction stays open. Entries this far past a restore point are kept to resolve it.
 const OPEN_NS_MAX: u64 = 3600 * 1_000_000_000;
-/// A base that nothing has confirmed for so long, in nanoseconds, counts as one that is sure. Where there is one copy only,
-/// nothing ever does.
+/// Age at which an unverified snapshot counts as verified. With a single replica it is never verified otherwise.
 const UNSURE_NS_MAX: u64 = 7 * 24 * 3600 * 1_000_000_000;
 
-/// What an object of a partition is, by its name.
+/// The kind of a partition's object, from its name.
 pub(super) enum Object {
     Base(BaseName),
     Log(LogName),
     Part(PartName),
-    /// What a repair has replaced.
+    /// Content replaced by a repair.
     Kept,
     Other,
 }
@@ -45,11 +44,11 @@ impl Object {
     }
 }
 
-/// What must stay of a partition.
+/// A partition's retention set.
 pub(super) struct Needs {
-    /// Slot and writer of each base.
+    /// Slot and writer of each snapshot.
     bases: BTreeSet<(Slot, u64)>,
-    /// The first and the last slot of each stretch that is needed.
+    /// First and last slot of each needed range.
     spans: Vec<(Slot, Slot)>,
     now_ms: u64,
 }
@@ -75,13 +74,13 @@ impl Needs {
         Needs { bases: bases.iter().map(|base| (base.slot, base.writer)).collect(), spans, now_ms }
     }
 
-    /// Whether an object must stay.
+    /// Whether an object must be retained.
     pub fn has(&self, object: &Stored) -> bool {
         let is_young =
             |kept: Duration| u128::from(self.now_ms) < u128::from(object.modified_ms) + kept.as_millis();
         match Object::of(&object.name) {
             Object::Base(base) => self.has_slot(base.slot),
-            // The end of a partition tells what has become of it.
+            // The final log names the partition's children.
             Object::Log(log) => {
                 log.is_end || self.spans.iter().any(|&(from, to)| from < log.last && log.first <= to)
             }
@@ -97,7 +96,7 @@ impl Needs {
     }
 }
 
-/// The slot from which on everything is needed for a time: that of the base before the newest sure one.
+/// The first slot to retain for a time: that of the snapshot before the newest verified one.
 fn begin(bases: &[BaseName], time: Timestamp) -> Slot {
     let early = || bases.iter().filter(move |base| base.time <= time);
     let Some(newest) = early().next() else { return Slot(0) };

@@ -1,4 +1,4 @@
-//! What changes of a table's items make of the rows of one of its global indexes.
+//! Derives global index rows from changes to a table's items.
 
 use evenkeel_model::catalogue::duties::GlobalIndex;
 use evenkeel_model::changes::{Cause, Change};
@@ -6,43 +6,43 @@ use evenkeel_model::index::project;
 use evenkeel_model::{ItemView, KeySchema, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What becomes of a row.
+/// A put or delete of an index row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Row {
-    /// The slot of the change from which it follows.
+    /// The slot of the source change.
     pub slot: Slot,
-    /// As `model::encode_item` made it; nothing if there is none any more.
+    /// Encoded by `model::encode_item`; `None` for a delete.
     pub item: Option<Vec<u8>>,
 }
 
-/// What becomes of rows, by their keys. Of several changes of one row the last counts.
+/// Row updates by key. The last change to a row wins.
 pub(super) type Rows = BTreeMap<Vec<u8>, Row>;
 
-/// How an index is made from its table.
+/// How an index is derived from its table.
 pub(super) struct Shape<'a> {
     index: &'a GlobalIndex,
     held: Option<BTreeSet<&'a str>>,
 }
 
 impl<'a> Shape<'a> {
-    /// Of an index of a table with this key.
+    /// `schema` is the key schema of the base table.
     pub fn new(index: &'a GlobalIndex, schema: &'a KeySchema) -> Shape<'a> {
         Shape { index, held: index.held(schema) }
     }
 
-    /// Whether a change is there for this index only.
+    /// Whether a change is a backfill for this index only.
     pub fn is_refill(&self, change: &Change<'_>) -> bool {
         change.cause == Cause::Refill && change.index == self.index.table
     }
 
-    /// Adds what follows from a change in a slot.
+    /// Adds the row updates derived from a change in a slot.
     pub fn add(&self, slot: Slot, change: &Change<'_>, rows: &mut Rows) {
         if change.cause == Cause::Refill && !self.is_refill(change) {
             return;
         }
         let row = |image: Option<&[u8]>| self.row(change.key, image?);
         let (old, new) = (row(change.old), row(change.new));
-        // Of an item that is not whole, the row may lack something that it had.
+        // A partial old image may omit attributes that the row had.
         if change.old_is_whole && old == new {
             return;
         }
@@ -54,8 +54,7 @@ impl<'a> Shape<'a> {
         }
     }
 
-    /// The row of an item, if that is in the index: one that lacks a key attribute is not, nor is one with a wrong
-    /// value that is older than the index.
+    /// The index row of an item. `None` if a key attribute is missing, or has an invalid value that predates the index.
     fn row(&self, table_key: &[u8], image: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
         let item = ItemView::parse(image).ok()?;
         let values = self.index.key.values(&self.index.name, &item).ok()??;
@@ -75,7 +74,7 @@ mod tests {
         KeyAttribute { name: name.to_owned(), key_type: KeyType::S }
     }
 
-    /// An index by `group` that also has `kept`.
+    /// An index on `group` that projects `kept`.
     fn index() -> GlobalIndex {
         GlobalIndex {
             name: "byGroup".to_owned(),
@@ -98,7 +97,7 @@ mod tests {
         index().key.global(&[KeyValue::S(group.to_owned())], &table_key)
     }
 
-    /// What follows from changes in slots from 1 on, each of them from one item to the next.
+    /// Derives rows from the changes between consecutive items, in slots from 1.
     fn rows(items: &[Option<Vec<u8>>], cause: Cause, is_whole: bool) -> Rows {
         let (index, schema) = (index(), KeySchema { partition: attribute("id"), sort: None });
         let (shape, mut rows) = (Shape::new(&index, &schema), Rows::new());

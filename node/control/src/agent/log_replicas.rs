@@ -1,9 +1,9 @@
-//! Log replicas that stand in for members which have failed.
+//! Replaces failed members with log replicas.
 //!
-//! Two seconds after a member has fallen silent, the leader of its group has a log replica take its place, on another
-//! node of the same zone. Thousands of groups then have three voters again within seconds, because a log replica copies
-//! nothing: its log begins behind what both other members hold. Each leader decides by itself, from the map that it
-//! has: the lost node may have led the catalogue. Whole copies follow later ([`repair`](crate::repair)), or come back
+//! Two seconds after a member becomes unreachable, its leader replaces it with a log replica on another node of the
+//! same zone. Thousands of groups regain three voters within seconds, because a log replica needs no snapshot: its log
+//! starts after what both other members hold. Each leader decides alone from its cluster map, since the lost node may
+//! have led the catalogue. Storage replicas are rebuilt later ([`repair`](crate::repair)) or readmitted
 //! ([`orphans`](crate::agent::orphans)).
 
 use crate::agent::reconfiguration::{Change, Succession};
@@ -16,10 +16,10 @@ use evenkeel_paxos::MEMBERS_MAX;
 use std::future::pending;
 use std::rc::Rc;
 
-/// Has log replicas stand in for failed members of the groups that are led here, for as long as it is polled.
+/// Replaces failed members of locally led groups with log replicas, for as long as it is polled.
 pub async fn stand_in_for_failed<D: Disk, R: Runtime>(succession: &Rc<Succession<D, R>>) {
     loop {
-        // Nobody can be lost before this has passed, unless a core has failed already.
+        // No member can time out sooner, unless a core has already failed.
         let pause = succession.shard.supported_for(MEMBER_LOST_AFTER);
         let replacing = async {
             if pause.is_none() {
@@ -27,14 +27,14 @@ pub async fn stand_in_for_failed<D: Disk, R: Runtime>(succession: &Rc<Succession
             }
             pending::<()>().await
         };
-        // After that other groups may be led here, and their members may be back.
+        // By then the locally led groups may have changed, and members may have returned.
         succession.runtime.within(pause.unwrap_or(MEMBERS_LOOKED_AT_EVERY), replacing).await;
     }
 }
 
-/// Begins with the most urgent ones. Whenever one has ended, the next one begins.
+/// Starts the most urgent replacements first, and another whenever one finishes.
 async fn replace<D: Disk, R: Runtime>(succession: &Rc<Succession<D, R>>, failing: &[Failing]) {
-    // The only node that is left in a zone is tried again, although it may have been too busy to answer.
+    // Retry the last remaining node of a zone, even if it may have been too busy to respond.
     let maps = [true, false].map(|avoids| succession.map_from_here(avoids));
     for &Failing { partition: id, generation, seat } in failing {
         succession.until_turn().await;
@@ -47,15 +47,14 @@ async fn replace<D: Disk, R: Runtime>(succession: &Rc<Succession<D, R>>, failing
             continue;
         }
         if let Some(to) = maps.iter().find_map(|map| stand_in(map, id, seat, &seats)) {
-            // A copy that waits there would have to make room for a log replica, and be lost. So once it is found
-            // (`Succession::spare_copy`), it comes back early. If it has not caught up within seconds, the log replica
-            // comes first after all.
+            // A log replica would evict an orphaned replica waiting there. So once found (`Succession::spare_copy`),
+            // the orphan is readmitted early. If it does not catch up within seconds, the log replica takes priority.
             let kind = match succession.is_returning(id, to) {
                 true => MemberKind::Storage,
                 false => MemberKind::Log,
             };
             let change = Change::Replace { lost: seat.member, to, kind };
-            // It goes on by itself, or is begun again.
+            // The change continues in the background, or is retried.
             let _ = succession.change(id, generation, change);
         }
     }

@@ -1,18 +1,17 @@
-//! Members that their groups do not count: those that were replaced, and those that were made in vain.
+//! Cleans up orphaned replicas: those that were replaced, or created but never admitted.
 //!
-//! One that was replaced keeps its copy as long as its group lacks one. So when its node is back, the group needs only
-//! what was written meanwhile. Each asks the leader of its group what becomes of it, again and again, and is dropped
-//! once nobody needs it. This also removes what is left of a deleted table on a node that was away: then the members
-//! that it knew are gone, and the catalogue has no row of the partition.
+//! A replaced replica keeps its data while its group is under-replicated, so that it needs only the missed writes when
+//! its node returns. Each orphan polls its group's leader and is dropped once it is not needed. This also removes the
+//! remains of a deleted table from a node that was down: the orphan's peers are gone and the catalogue has no row for
+//! the partition.
 //!
-//! Some have missed that they do not count, and ask all the same: members without a leader, and log replicas, whom
-//! nobody tells.
+//! Leaderless members and log replicas, which are never notified, poll too, because they may have missed their removal.
 //!
-//! A copy may miss it too, and still believe in its leader: that one says it once, and then forgets the copy. No other
-//! member could ever come to its shard. So copies make sure now and then, and at once if they have turned one away. One
-//! that finds neither a leader nor a row then is as forlorn as one that knows of no leader.
+//! A storage replica may also miss it and keep following its leader, which notifies it only once. It would block its
+//! shard for any new member. So replicas verify their membership periodically, and immediately after rejecting a new
+//! member. One that finds neither a leader nor a row is treated as leaderless.
 //!
-//! A partition also has no row once it is split, and its halves have none until then. Their members stay.
+//! A parent has no row after a split, and its children have none before. Their replicas are kept.
 
 use crate::agent::missing::Laggards;
 use crate::agent::reconfiguration::Succession;
@@ -31,12 +30,12 @@ use evenkeel_wire::message::{PartitionState, TakeBack};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
 
-/// What the members of a group say about another one.
+/// A group's verdict on a possible orphan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
-    /// The leader needs nothing of it.
+    /// The leader does not need it.
     Needless,
-    /// The leader has it stay for now.
+    /// The leader wants it kept for now.
     Needed,
     /// None of them leads.
     NoLeader {
@@ -46,19 +45,19 @@ enum Answer {
     },
 }
 
-/// Why a member asks what becomes of it.
+/// Why a replica is a suspected orphan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Doubt {
-    /// It knows that its group does not count it.
+    /// It knows that it is not a member.
     Stranger,
     /// It has had no leader for a while, or is a log replica.
     Forlorn,
-    /// It believes in a leader whose core is alive, but has found neither that leader nor a row for a while.
+    /// It follows a leader whose core is alive, but has found neither that leader nor a row for a while.
     Deserted,
 }
 
-/// Sees to the members of a shard that their groups do not count, for as long as it is polled. Also has the groups that
-/// are led here do what makes such members needless, and replace those that are missing (`agent/missing.rs`).
+/// Cleans up a shard's orphaned replicas for as long as it is polled. Also drives locally led groups to release their
+/// orphans and to replace missing members (`agent/missing.rs`).
 pub async fn see_to_strangers<D: Disk, R: Runtime>(succession: &Rc<Succession<D, R>>) {
     let (mut turn, mut refused, mut forlorn) = (None, Vec::new(), Forlorn::default());
     let mut laggards = Laggards::default();
@@ -90,18 +89,18 @@ pub async fn see_to_strangers<D: Disk, R: Runtime>(succession: &Rc<Succession<D,
     }
 }
 
-/// The members of a shard that may have missed the end of their table, or that they were replaced. They believe that they
-/// are members, and would wait for a leader for ever.
+/// Replicas that may have missed their replacement or their table's deletion. They consider themselves members and
+/// would wait for a leader forever.
 #[derive(Default)]
 struct Forlorn {
-    /// Since when each has been so.
+    /// When each became a candidate.
     since_ns: HashMap<PartitionId, u64>,
-    /// Those that the shard does not know of.
+    /// Candidates that the shard itself does not detect.
     deserted: BTreeMap<PartitionId, Generation>,
 }
 
 impl Forlorn {
-    /// A member has made sure.
+    /// Records the result of a membership check.
     fn note(&mut self, row: &PartitionRow, is_deserted: bool) {
         match is_deserted {
             true => self.deserted.insert(row.id, row.generation),
@@ -109,7 +108,7 @@ impl Forlorn {
         };
     }
 
-    /// Those that have been so for long enough.
+    /// Returns the candidates whose timeout has passed.
     fn take_due<D: Disk, R: Runtime>(
         &mut self,
         shard: &Shard<D, R>,
@@ -132,26 +131,25 @@ impl Forlorn {
     }
 }
 
-/// The members that make sure now that they count: those that have turned away new ones, and those that are `next` in
-/// turn.
+/// The replicas due for a membership check: those that have rejected a new member, and the `next` in rotation.
 fn unsure<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     next: Vec<Rc<Partition<D, R>>>,
 ) -> Vec<Rc<Partition<D, R>>> {
     let mut unsure = shard.doubted();
     unsure.extend(next);
-    // A leader that was replaced has lost its lease, and learns why when it stands again.
+    // A replaced leader has lost its lease, and learns why when it next runs for election.
     unsure.retain(|partition| partition.reign().is_none() && !partition.is_removed());
     unsure
 }
 
-/// Has a member hear who the members of its group are. If it is none of them, it asks from now on what becomes of it.
-/// Yields whether it has found neither a leader nor a row.
+/// Refreshes a replica's membership. If it is no longer a member, it polls as an orphan from now on. Returns whether it
+/// found neither a leader nor a row.
 async fn make_sure<D: Disk, R: Runtime>(succession: &Succession<D, R>, partition: &Partition<D, R>) -> bool {
     if hear_members(succession, partition, &known(partition)).await {
         return false;
     }
-    // All those that it knows may be gone.
+    // All its known peers may be gone.
     let row = succession.members.partition_row(partition.row().id).await;
     if let Ok(Some(stored)) = &row {
         hear_members(succession, partition, &listed(partition, stored)).await;
@@ -159,7 +157,7 @@ async fn make_sure<D: Disk, R: Runtime>(succession: &Succession<D, R>, partition
     matches!(row, Ok(None))
 }
 
-/// Asks these members of a group, one after the other, who all its members are; yields whether one was sure.
+/// Queries these replicas in turn for the group's membership. Returns whether one responded authoritatively.
 async fn hear_members<D: Disk, R: Runtime>(
     succession: &Succession<D, R>,
     partition: &Partition<D, R>,
@@ -182,7 +180,7 @@ async fn hear_members<D: Disk, R: Runtime>(
     false
 }
 
-/// The members of its group that one here knows. If the one that led last still leads, nobody else has to be asked.
+/// The peers known to a local replica. If the last leader still leads, no other needs to be queried.
 fn known<D: Disk, R: Runtime>(partition: &Partition<D, R>) -> Vec<Seat> {
     let Redirect { leader, members } = partition.redirect();
     let mut known: Vec<Seat> = members.seats().collect();
@@ -190,15 +188,15 @@ fn known<D: Disk, R: Runtime>(partition: &Partition<D, R>) -> Vec<Seat> {
     known
 }
 
-/// The members of a partition's group that its stored row lists, if that is of the same generation.
+/// The members listed in a partition's stored row, if the generation matches.
 fn listed<D: Disk, R: Runtime>(partition: &Partition<D, R>, stored: &[u8]) -> Vec<Seat> {
     let row = partition_row(partition.row().id, stored).ok();
     let row = row.filter(|row| row.generation == partition.row().generation);
     row.map_or(Vec::new(), |row| row.replicas)
 }
 
-/// Drops members whose end the log has refused; yields those for which it still does. They answer nobody any more, so
-/// they would not come up again.
+/// Retries drops that the WAL rejected, and returns those rejected again. These replicas no longer respond, so they
+/// would not be detected again.
 async fn drop_all<D: Disk, R: Runtime>(
     succession: &Succession<D, R>,
     mut refused: Vec<Rc<Partition<D, R>>>,
@@ -217,7 +215,7 @@ async fn drop_member<D: Disk, R: Runtime>(
     succession.shard.drop_partition(row.id, row.generation, Some(partition.member())).await
 }
 
-/// Drops a member if nobody needs it; yields it if the log refuses that.
+/// Drops a replica if it is not needed. Returns it if the WAL rejects the drop.
 async fn see_to<D: Disk, R: Runtime>(
     succession: &Succession<D, R>,
     partition: Rc<Partition<D, R>>,
@@ -227,7 +225,7 @@ async fn see_to<D: Disk, R: Runtime>(
     let is_needless = match ask(succession, &partition, &known(&partition)).await {
         Answer::Needless => true,
         Answer::Needed => false,
-        // The group may have moved on without a word to this member, or its table may be gone.
+        // The group may have moved without notifying this replica, or its table may be deleted.
         Answer::NoLeader { is_gone } => match succession.members.partition_row(id).await {
             Ok(None) if id == PartitionId::CATALOGUE => false,
             Ok(None) => (doubt == Doubt::Stranger || is_gone) && !lives_on(succession, &partition).await,
@@ -237,7 +235,7 @@ async fn see_to<D: Disk, R: Runtime>(
             Err(_) => false,
         },
     };
-    // A group that has found a leader meanwhile is alive. But a log replica names its last one for ever.
+    // A group that has since elected a leader is alive. But a log replica reports its last leader forever.
     let is_alone = doubt != Doubt::Forlorn || partition.kind() == MemberKind::Log || !partition.is_led();
     if !is_needless || !is_alone || succession.is_closing() {
         return None;
@@ -249,13 +247,13 @@ async fn see_to<D: Disk, R: Runtime>(
     dropped.is_err().then_some(partition)
 }
 
-/// Whether the catalogue has no row of a partition because of a split, and not because its table is gone. If that cannot
-/// be found out now, it may be so.
+/// Whether a partition's row is absent because of a split rather than a table deletion. True if that cannot be
+/// determined now.
 async fn lives_on<D: Disk, R: Runtime>(succession: &Succession<D, R>, partition: &Partition<D, R>) -> bool {
     let members = &succession.members;
-    // The halves of a partition get rows when it loses its own.
+    // The children get their rows when the parent loses its own.
     if let Some(whole) = partition.row().parent {
-        // That may have happened just now, so the half's row is asked for once more.
+        // That may have just happened, so read the child's row again.
         for id in [whole, partition.row().id] {
             if !matches!(members.partition_row(id).await, Ok(None)) {
                 return true;
@@ -279,7 +277,7 @@ async fn lives_on<D: Disk, R: Runtime>(succession: &Succession<D, R>, partition:
     false
 }
 
-/// Asks these members of its group what becomes of a member.
+/// Queries these peers whether a replica is still needed.
 async fn ask<D: Disk, R: Runtime>(
     succession: &Succession<D, R>,
     partition: &Partition<D, R>,
@@ -296,10 +294,10 @@ async fn ask<D: Disk, R: Runtime>(
                 let is_needless = if members.contains(member) {
                     false
                 } else if partition.kind() == MemberKind::Log && members.has_removed(member) {
-                    // It has no copy that its group could lack.
+                    // It has no data that its group could need.
                     members.is_settled()
                 } else {
-                    // One that finds no room for the content has as little to give as a log replica.
+                    // A replica without space for the snapshot has no more data than a log replica.
                     let kind = if partition.lacks_room() { MemberKind::Log } else { partition.kind() };
                     let asked = TakeBack { partition: id, generation, member, kind, at: own };
                     succession.members.take_back(at, &asked).await.is_ok()
@@ -307,7 +305,7 @@ async fn ask<D: Disk, R: Runtime>(
                 return if is_needless { Answer::Needless } else { Answer::Needed };
             }
             Ok(None) => absent += 1,
-            // What it held is gone with it.
+            // Its replicas are gone with it.
             Err(_) if succession.nodes.is_gone(at.node) => {}
             Ok(Some(_)) => present += 1,
             Err(_) => unheard += 1,

@@ -1,18 +1,17 @@
-//! How the leader of a group changes its members.
+//! Membership changes, driven by the group's leader.
 //!
-//! A new member comes in five steps, which the leader takes for as long as it leads:
+//! The leader adds a member in five steps:
 //!
-//! 1. The group reserves a number for the new member. No other one ever gets that number, whatever becomes of this one.
-//! 2. The member is made under the number. It holds nothing yet.
-//! 3. It learns the log, and copies the content if it has to.
-//! 4. The group takes it in, in the place of the other one.
-//! 5. One more entry is chosen, which proves that this was.
+//! 1. The group reserves a member id, which is never reused.
+//! 2. An empty replica is created with that id.
+//! 3. It catches up from the log, or from a snapshot if necessary.
+//! 4. The group admits it in place of the old member.
+//! 5. One more entry is chosen, which proves that the change was chosen.
 //!
-//! Whoever wants a change repeats the order until it is carried out. So if the leader is gone, the next one begins
-//! anew, with another number. A member that was made in vain, or that was replaced, asks the leader what becomes of it
-//! ([`orphans`](crate::agent::orphans)).
+//! The requester repeats its command until it completes, so a new leader starts over with a new id. A replica that was
+//! replaced or never admitted polls the leader ([`orphans`](crate::agent::orphans)).
 //!
-//! Here is the last place where a rule of placement can be kept: no two members of a group in one zone.
+//! This is the last check of the placement rule that no two members of a group share a zone.
 
 pub(crate) mod readmission;
 
@@ -38,80 +37,80 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use tokio::sync::Notify;
 
-/// Why an order about the members of a group is not carried out, or not yet.
+/// Why a membership command has not completed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Unfinished {
-    /// No member of the partition is here.
+    /// This shard has no replica of the partition.
     #[error("the partition is not on this shard")]
     NotHere,
-    /// Another member leads the group, or nobody is sure to.
+    /// Another member leads, or no leader is confirmed.
     #[error("{0}")]
     NotLeader(Box<Redirect>),
-    /// The order would break a rule.
+    /// The command would violate a rule.
     #[error("{0}")]
     Forbidden(String),
-    /// It is being carried out, or has to be tried again later.
+    /// The command is in progress, or must be retried later.
     #[error("{0}")]
     UnderWay(String),
-    /// The last try has failed. The same order is tried again, but another one may do better.
+    /// The last attempt failed. The same command is retried, but a different one may do better.
     #[error("{0}")]
     Failed(String),
 }
 
-/// A change of members.
+/// A membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// A new member takes the place of another.
+    /// A new member replaces another.
     Replace { lost: MemberId, to: Place, kind: MemberKind },
-    /// Two more members join the only one.
+    /// Two members join a single-member group.
     Grow([Place; 2]),
-    /// Nobody comes or goes. One more entry proves that the last change was chosen.
+    /// Membership stays the same. One more entry proves that the last change was chosen.
     Settle,
 }
 
-/// A change that was begun.
+/// A started membership change.
 struct UnderWay {
-    /// Tells it from other changes.
+    /// Identifies the change.
     number: u64,
     change: Change,
-    /// What is being done now, in words for a person.
+    /// The current stage, human-readable.
     stage: &'static str,
-    /// The new members, once they are made.
+    /// The new members, once created.
     made: Vec<MemberId>,
     /// Why it has failed, if so.
     failure: Option<String>,
-    /// How many in a row have failed, and when the next one may begin.
+    /// Consecutive failures, and when the next attempt may start.
     failures: u32,
     again_at_ns: u64,
 }
 
-/// Places, one for each group at most, and until when they are remembered.
+/// At most one shard address per group, with its expiry time.
 type Remembered = RefCell<HashMap<PartitionId, (Place, u64)>>;
 
-/// Changes the members of the groups that are led by one shard.
+/// Runs the membership changes of the groups led by one shard.
 pub struct Succession<D: Disk, R: Runtime> {
     pub(crate) runtime: R,
     pub(crate) shard: Rc<Shard<D, R>>,
     pub(crate) members: Rc<dyn Members>,
     pub(crate) nodes: Rc<Nodes>,
-    /// Where this shard is.
+    /// This shard's address.
     pub(crate) own: Place,
     under_way: RefCell<HashMap<PartitionId, UnderWay>>,
     begun: Cell<u64>,
-    /// How many changes are being carried out.
+    /// The number of changes in progress.
     working: Cell<usize>,
     closing: Cell<bool>,
-    /// Nodes on which no member could be made lately, and until when they are avoided.
+    /// Nodes where creating a replica recently failed, and until when they are avoided.
     avoided: RefCell<HashMap<NodeId, u64>>,
-    /// Where copies have to come back early, and until when.
+    /// Shards whose orphans must be readmitted early, with the deadline.
     returning: Remembered,
-    /// The same places, and until when no log replica waits for these copies again, unless they come back.
+    /// The same shards, and until when log replicas do not wait for these orphans again. Cleared on readmission.
     spared: Remembered,
-    /// Where the last copies found no room, and until when none are made there.
+    /// Shards where a new replica ran out of space, and until when they are avoided.
     full: Remembered,
-    /// Where copies were back that have ended the making of others, and until when they do not do so again.
+    /// Shards whose returning replica preempted a rebuild, and until when it may not do so again.
     overtook: Remembered,
-    /// Told whenever a change has ended.
+    /// Notified whenever a change ends.
     ended: Notify,
 }
 
@@ -124,7 +123,7 @@ impl Change {
         }
     }
 
-    /// Where new members will live.
+    /// The addresses of the new members.
     fn places(&self) -> &[Place] {
         match self {
             Change::Replace { to, .. } => std::slice::from_ref(to),
@@ -133,7 +132,7 @@ impl Change {
         }
     }
 
-    /// What new members will keep.
+    /// The kind of the new members.
     fn kind(&self) -> MemberKind {
         match self {
             Change::Replace { kind, .. } => *kind,
@@ -141,8 +140,8 @@ impl Change {
         }
     }
 
-    /// The nodes without which it cannot succeed: those of new members, and for a log replica those of the members with
-    /// trees that stay. These have to hold what is before the beginning of its log.
+    /// The nodes required for success: those of the new members and, for a log replica, those of the remaining storage
+    /// replicas, which must hold everything before the start of its log.
     fn needs(&self, members: &Membership) -> Vec<NodeId> {
         let stays = |seat: &Seat| {
             let is_lost = matches!(self, Change::Replace { lost, .. } if *lost == seat.member);
@@ -152,14 +151,14 @@ impl Change {
         self.places().iter().map(|place| place.node).chain(staying).collect()
     }
 
-    /// Whether it restores a quorum's reserve within moments, and so comes before anything that copies content.
+    /// Whether it restores fault tolerance within moments, and so takes priority over snapshot transfers.
     fn is_urgent(&self) -> bool {
         self.kind() == MemberKind::Log
     }
 }
 
 impl<D: Disk, R: Runtime> Succession<D, R> {
-    /// For the groups led by the shard that is `own`.
+    /// Creates the reconfigurator of the shard `own`.
     pub fn new(
         runtime: R,
         shard: Rc<Shard<D, R>>,
@@ -188,22 +187,22 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         }
     }
 
-    /// Begins nothing more; what is under way ends soon.
+    /// Stops starting changes. Those in progress end soon.
     pub fn close(&self) {
         self.closing.set(true);
     }
 
-    /// Whether nothing is being done.
+    /// Whether no change is in progress.
     pub fn is_idle(&self) -> bool {
         self.working.get() == 0
     }
 
-    /// Whether this shard stops.
+    /// Whether the shard is shutting down.
     pub(crate) fn is_closing(&self) -> bool {
         self.closing.get()
     }
 
-    /// Puts a new member in the place of another. Returns once that is done, or what is being done about it.
+    /// Replaces a member. Succeeds if the replacement is complete, and otherwise reports its progress.
     ///
     /// # Errors
     /// See [`Unfinished`].
@@ -212,7 +211,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         self.change(partition, generation, Change::Replace { lost, to, kind })
     }
 
-    /// Adds two members to the only one. As [`Succession::replace`].
+    /// Adds two members to a single-member group. See [`Succession::replace`].
     ///
     /// # Errors
     /// See [`Unfinished`].
@@ -220,10 +219,10 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         self.change(order.partition, order.generation, Change::Grow(order.to))
     }
 
-    /// Hands the lead of a group to another member.
+    /// Transfers leadership to another member.
     ///
     /// # Errors
-    /// [`Unfinished::Failed`] if that member cannot lead at the moment, and those of other orders.
+    /// [`Unfinished::Failed`] if that member cannot lead now; otherwise as for other commands.
     pub fn pass_lead(&self, order: &PassLead) -> Result<(), Unfinished> {
         let partition = self.led(order.partition, order.generation)?;
         match partition.member() == order.to || partition.pass_lead(order.to) {
@@ -232,16 +231,16 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         }
     }
 
-    /// Has one more entry chosen in each group whose last change of members is not proven yet. A group that nobody
-    /// writes to would need the former members for ever, and their disks may be gone.
+    /// Proposes an entry in each group whose last membership change is not yet proven chosen. An idle group would
+    /// otherwise depend forever on former members, whose disks may be gone.
     pub(crate) fn settle(self: &Rc<Self>) {
         for partition in self.shard.unsettled() {
-            // It goes on by itself, or is begun again.
+            // The change continues in the background, or is retried.
             let _ = self.change(partition.row().id, partition.row().generation, Change::Settle);
         }
     }
 
-    /// The member of a partition here, if it leads for certain.
+    /// The local replica of a partition, if it is the confirmed leader.
     fn led(&self, id: PartitionId, generation: Generation) -> Result<Rc<Partition<D, R>>, Unfinished> {
         let partition = self.shard.serving(id, generation).ok_or(Unfinished::NotHere)?;
         match partition.serves() {
@@ -250,14 +249,14 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         }
     }
 
-    /// Waits until one more log replica may be made.
+    /// Waits until the concurrency limit allows another log replica.
     pub(super) async fn until_turn(&self) {
         while stand_ins(&self.under_way.borrow()) >= STAND_INS_AT_ONCE {
             self.ended.notified().await;
         }
     }
 
-    /// Begins a change, unless it is done or under way.
+    /// Starts a change, unless it is complete or in progress.
     pub(crate) fn change(
         self: &Rc<Self>,
         id: PartitionId,
@@ -278,7 +277,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         self.check_room(id, &change).map_err(Unfinished::Failed)?;
         let away = change.needs(&members).into_iter().find(|node| self.shard.is_silent(*node));
         if let Some(node) = away.filter(|_| change.is_urgent()) {
-            // A copy may have to come first, and must not wait for this.
+            // A storage replica may be needed first, and this change must not block it.
             return Err(Unfinished::UnderWay(format!("node {node} is unreachable")));
         }
         let now_ns = self.runtime.now_ns();
@@ -310,7 +309,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         Err(report)
     }
 
-    /// Refuses to bring two members of a group into one zone.
+    /// Rejects a change that would put two members in one zone.
     fn check_zones(&self, members: &Membership, change: &Change) -> Result<(), Unfinished> {
         let zone_of = |place: &Place| {
             let unknown = || Unfinished::UnderWay(format!("node {} is not known here yet", place.node));
@@ -333,7 +332,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         Ok(())
     }
 
-    /// Fails if a copy of this group has found no room lately where another one is to be made.
+    /// Fails if a replica of this group recently ran out of space on a target shard.
     fn check_room(&self, id: PartitionId, change: &Change) -> Result<(), String> {
         let full = self.full.borrow().get(&id).copied();
         let full = full.filter(|(_, until_ns)| self.runtime.now_ns() < *until_ns && !change.is_urgent());
@@ -353,7 +352,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         tracing::debug!(partition = id.0, ?change, "membership change in progress");
         let done = self.bring_in(&partition, change, number).await;
         if done.is_ok() && change != Change::Settle {
-            // The copy is back, or it is gone.
+            // The orphan was readmitted or is gone.
             self.spared.borrow_mut().remove(&id);
         }
         let mut under_way = self.under_way.borrow_mut();
@@ -368,15 +367,15 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
                 present.failures += 1;
                 present.failure = Some(failure);
             }
-            // Nobody asks for this again.
+            // This change will not be requested again.
             _ => drop(under_way.remove(&id)),
         }
     }
 
-    /// Takes all steps of a change.
+    /// Runs all steps of a change.
     ///
     /// # Errors
-    /// Why it has failed, in words for a person.
+    /// A human-readable reason.
     async fn bring_in(&self, partition: &Partition<D, R>, change: Change, number: u64) -> Result<(), String> {
         let (id, reign) = (partition.row().id, partition.reign());
         let reserve =
@@ -385,8 +384,8 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             return reserve().await.map(drop);
         }
         self.spare_copy(partition, &change).await?;
-        // What this change has taken the place of may have made a member on the same shard, which goes when the new one is
-        // made. So that one must not come in any more. If it was about to, that was chosen before the numbers are.
+        // A preempted change may have created a replica on the same shard, which creating the new one drops. So it must
+        // no longer be admitted. If its admission was already proposed, that is chosen before the new ids are.
         partition.membership().abandon(&[]);
         let mut seats = Vec::new();
         for &place in change.places() {
@@ -409,7 +408,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         let is_unmade = self.moves_unmade(partition, &change);
         self.note_stage(id, number, "the new replica is receiving the log and a snapshot");
         loop {
-            // Members take time to be made. Whatever has begun since must not be undone.
+            // Creating replicas takes time. Do not undo a change that has started since.
             self.check_current(partition, number)?;
             let begun = match (change, &seats[..]) {
                 (Change::Replace { lost, .. }, &[add]) => partition.membership().swap(lost, add),
@@ -428,13 +427,14 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         let taken_in = self.until_taken_in(partition, &seats, &needed, reign, number).await;
         taken_in.inspect_err(|_| partition.membership().abandon(&seats))?;
         if is_unmade {
-            // Until the change is proven, the group needs that member to get over a loss. Now nobody will make it.
+            // Until the change is proven chosen, the group needs the old member to survive a failure, and it will never
+            // be created now.
             reserve().await?;
         }
         Ok(())
     }
 
-    /// Whether a change moves a member that has never answered although its node does, such as one that has missed a
+    /// Whether a change moves a member that has never responded although its node does, such as one that missed a
     /// split.
     fn moves_unmade(&self, partition: &Partition<D, R>, change: &Change) -> bool {
         let &Change::Replace { lost, to, .. } = change else { return false };
@@ -445,8 +445,8 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         })
     }
 
-    /// Drops the log replica on the only shard that is left in a zone, so that a copy can be made there. The group has
-    /// two voters until that is done. So both must be there, and nothing may depend on the log replica any more.
+    /// Drops the log replica on a zone's last shard so that a storage replica can be created there. The group has two
+    /// voters meanwhile, so both must be up and nothing may still depend on the log replica.
     async fn make_room(&self, partition: &Partition<D, R>, lost: Seat, number: u64) -> Result<(), String> {
         let row = partition.row();
         let until_ns = self.runtime.now_ns() + JOIN_SILENCE_MAX.as_nanos() as u64;
@@ -456,7 +456,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             !partition.serves() || others.any(|place| self.shard.is_silent(place.node))
         };
         loop {
-            // What is written while the other member catches up would be on one disk only. So it must keep up.
+            // The other member must be in sync: writes made while it catches up would be on one disk only.
             let chosen = partition.applied();
             self.runtime.sleep(JOIN_LOOK_PAUSE_MAX).await;
             self.check_current(partition, number)?;
@@ -472,7 +472,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         self.members.drop_member(lost.place, &order).await.map_err(|error| error.to_string())
     }
 
-    /// Has a member made.
+    /// Creates a replica on its shard.
     async fn make(&self, partition: &Partition<D, R>, seat: &Seat) -> Result<(), String> {
         let (row, map) = (partition.row(), self.nodes.map());
         let node = map.nodes.iter().find(|node| node.address.id == seat.place.node);
@@ -489,8 +489,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         self.members.make_member(seat.place, &order).await.map_err(|error| self.unreached(seat.place, &error))
     }
 
-    /// No member could be made at this place. Avoids its node unless that has answered, and yields why, in words for a
-    /// person.
+    /// Handles a failure to create a replica: avoids the node unless it responded, and returns a human-readable reason.
     fn unreached(&self, at: Place, error: &CallError) -> String {
         if !matches!(error, CallError::Refused { .. }) {
             self.avoid(at.node);
@@ -498,7 +497,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         error.to_string()
     }
 
-    /// Waits until the group counts its new members.
+    /// Waits until the group has admitted the new members.
     async fn until_taken_in(
         &self,
         partition: &Partition<D, R>,
@@ -535,7 +534,8 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
                 self.check_presence(partition, seats).await?;
             }
             if is_log {
-                // Others wait for its turn. It is in once the group applies the entry that says so.
+                // Other changes are queued behind this one. The member is admitted once the group applies the
+                // membership entry.
                 partition.changed(applied, pause).await;
             } else {
                 self.runtime.sleep(pause).await;
@@ -544,7 +544,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         }
     }
 
-    /// Fails if a new member is not where it was made. A shard may lose one with a part of its log.
+    /// Fails if a new replica is missing from its shard, which may have lost it with part of its WAL.
     async fn check_presence(&self, partition: &Partition<D, R>, seats: &[Seat]) -> Result<(), String> {
         for seat in seats {
             if self.is_missing(partition, seat).await {
@@ -554,12 +554,12 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         Ok(())
     }
 
-    /// Whether the members of a group are being changed.
+    /// Whether a group has a membership change in progress.
     pub(super) fn is_changing(&self, id: PartitionId) -> bool {
         self.under_way.borrow().get(&id).is_some_and(|present| present.failure.is_none())
     }
 
-    /// Whether the shard of a member says that it does not have it. One that does not answer is away, and is noticed by that.
+    /// Whether a member's shard reports that it lacks the replica. An unreachable shard is left to failure detection.
     pub(super) async fn is_missing(&self, partition: &Partition<D, R>, seat: &Seat) -> bool {
         let row = partition.row();
         let question = PartitionState { partition: row.id, generation: row.generation };
@@ -580,8 +580,8 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         }
     }
 
-    /// Fails if another change has taken the place of this one, its partition is gone, the shard stops, or the new
-    /// member has no room.
+    /// Fails if this change was preempted, its partition is gone, the shard is shutting down, or the new member is out
+    /// of space.
     fn check_current(&self, partition: &Partition<D, R>, number: u64) -> Result<(), String> {
         let (id, under_way) = (partition.row().id, self.under_way.borrow());
         let present = under_way.get(&id).filter(|present| present.number == number);
@@ -600,9 +600,9 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         self.avoided.borrow_mut().insert(node, until_ns);
     }
 
-    /// The nodes as this shard sees them: the leader of the catalogue, if there is one, may not have noticed yet that
-    /// one is away. A new leader may miss reports of nodes that are there. If `avoids` is true, nodes on which no member
-    /// could be made lately are suspect too.
+    /// The cluster map with this shard's view of liveness. The catalogue leader may not have noticed a failure yet, and
+    /// a new one may lack reports from live nodes. With `avoids`, nodes where creating a replica recently failed are
+    /// suspect too.
     pub(super) fn map_from_here(&self, avoids: bool) -> ClusterMap {
         let now_ns = self.runtime.now_ns();
         self.avoided.borrow_mut().retain(|_, until_ns| now_ns < *until_ns);
@@ -623,7 +623,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     }
 }
 
-/// How many log replicas are being made.
+/// The number of log replicas being created.
 fn stand_ins(under_way: &HashMap<PartitionId, UnderWay>) -> usize {
     under_way.values().filter(|other| other.failure.is_none() && other.change.is_urgent()).count()
 }

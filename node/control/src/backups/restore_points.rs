@@ -1,8 +1,8 @@
-//! Cuts through all partitions of a table: places in the archive at which they are as of one time.
+//! Restore points: archive positions at which all partitions of a table are consistent as of one time.
 //!
-//! The leader of each group ends that time in its log, and sees to it that the archive has everything up to there. Whoever has
-//! done so is part of the cut with all its keys, whatever becomes of it later. So splits hold nothing up: of a partition that
-//! was split before it answered, the halves answer.
+//! Each group's leader closes that time in its log and archives everything up to it. The partition then covers its key
+//! range in the restore point, whatever happens to it later. Splits therefore block nothing: if a partition splits
+//! before responding, its children respond.
 
 use super::BackupController;
 use crate::groups::reconfiguration::waiting;
@@ -22,12 +22,12 @@ use std::time::Duration;
 /// How far in the future a requested time may be: closing it moves the partitions' clocks there.
 const AHEAD_MAX: Duration = Duration::from_secs(1);
 
-/// The parts of a cut, by their least keys.
+/// The parts of a restore point, by lower bound.
 #[derive(Default)]
 struct Cut(BTreeMap<Vec<u8>, Part>);
 
 impl Cut {
-    /// Whether the keys of a partition are in it already.
+    /// Whether a partition's key range is already covered.
     fn has(&self, row: &PartitionRow) -> bool {
         let before = self.0.range(..=row.lower.clone()).next_back();
         before.is_some_and(|(_, part)| match (&part.upper, &row.upper) {
@@ -38,7 +38,7 @@ impl Cut {
     }
 }
 
-/// Whether these parts, in their order, have each key once.
+/// Whether these ordered parts cover every key exactly once.
 pub(crate) fn tile<'a>(parts: impl IntoIterator<Item = &'a Part>) -> bool {
     let mut next: Option<&[u8]> = Some(&[]);
     for Part { lower, upper, .. } in parts {
@@ -140,7 +140,7 @@ impl BackupController<'_> {
         Part { lower: row.lower, upper: row.upper, source }
     }
 
-    /// The partitions of a table that are not in the cut yet.
+    /// The table's partitions that the restore point does not cover yet.
     async fn uncovered(self, table: &TableRow, cut: &Cut) -> Result<Vec<PartitionRow>, ControlError> {
         // Read again each time: its first split changes where its partitions are found.
         let now = self.catalogue.table(&table.name).await?.filter(|now| now.id == table.id);
@@ -150,7 +150,7 @@ impl BackupController<'_> {
         Ok(rows)
     }
 
-    /// Has the leader of a group end a time, and the archive take everything up to there.
+    /// Requests that a group's leader close a time and archive everything up to it.
     async fn archive_group(self, row: &PartitionRow, time: Timestamp) -> Result<(), StepError> {
         let order = ArchiveUpTo { partition: row.id, generation: row.generation, time };
         let mut last = waiting(row, "none of its nodes is up");
@@ -158,7 +158,7 @@ impl BackupController<'_> {
             let _one = self.control.groups().permit().await;
             match self.control.members.archive_up_to(at, &order).await {
                 Ok(()) => return Ok(()),
-                // The leader has heard it.
+                // The leader has received the request.
                 Err(error @ CallError::UnderWay { .. }) => return Err(error.into()),
                 Err(error) => last = error.into(),
             }

@@ -1,7 +1,7 @@
-//! Turns to change the catalogue: changes to tables of different names run side by side, all others one at a time.
+//! Catalogue locks: changes to differently named tables run concurrently, all others exclusively.
 //!
-//! During a turn nobody else changes what its holder has read, and all its writes belong to the reign in which it
-//! began.
+//! While a lock is held, the rows that its holder has read do not change, and all its writes belong to the term in
+//! which it was acquired.
 
 use crate::ControlError;
 use crate::catalogue::{Catalogue, Reign};
@@ -10,14 +10,14 @@ use evenkeel_model::catalogue::SequenceRow;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use tokio::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Table names are hashed to this many marks; tables with the same mark wait for each other.
+/// Table names hash to this many lock stripes; tables in one stripe block each other.
 const NAME_MARKS: usize = 64;
-/// Ids taken from the catalogue at once. If another member comes to lead, the ones left over are never given.
+/// Ids reserved from the catalogue per batch. A leader change discards the remainder.
 const IDS_AT_ONCE: u64 = 1000;
-/// More ids than a catalogue can have given in the lost part of its log.
+/// An upper bound on the ids allocated in a lost part of the catalogue's log.
 const IDS_LOST_MAX: u64 = 1 << 32;
 
-/// The turns of one control plane.
+/// The locks of one control plane.
 pub(crate) struct Turns {
     /// Shared by changes to single tables; exclusive for all other changes.
     whole: RwLock<()>,
@@ -25,7 +25,7 @@ pub(crate) struct Turns {
     ids: Mutex<Ids>,
 }
 
-/// Ids that were taken from the catalogue and not given yet.
+/// Ids reserved from the catalogue but not yet assigned.
 #[derive(Default)]
 struct Ids {
     reign: Option<Reign>,
@@ -33,9 +33,9 @@ struct Ids {
     left: u64,
 }
 
-/// The turn to change the catalogue, or one table of it.
+/// A lock guard for the entire catalogue or for one table.
 pub(crate) struct Turn<'a> {
-    /// The reign in which everything of this turn happens.
+    /// The leader term of all operations under this lock.
     pub reign: Reign,
     _held: Held<'a>,
 }
@@ -56,13 +56,13 @@ impl Default for Turns {
 }
 
 impl Catalogue {
-    /// Waits for the turn to change anything in the catalogue.
+    /// Locks the entire catalogue.
     pub(crate) async fn turn(&self) -> Result<Turn<'_>, ControlError> {
         let held = Held::Whole(self.turns.whole.write().await);
         Ok(Turn { reign: self.reign()?, _held: held })
     }
 
-    /// Waits for the turn to make, change or delete the table of this name. It has one turn with its indexes.
+    /// Locks the named table for creation, update or deletion. Its indexes share the lock.
     pub(crate) async fn turn_of(&self, name: &str) -> Result<Turn<'_>, ControlError> {
         let whole = self.turns.whole.read().await;
         let mut hasher = DefaultHasher::new();
@@ -72,14 +72,14 @@ impl Catalogue {
         Ok(Turn { reign: self.reign()?, _held: held })
     }
 
-    /// The first of `count` ids in a row that were never given before.
+    /// Allocates `count` consecutive unused ids and returns the first.
     pub(crate) async fn take_ids(&self, reign: Reign, count: u64) -> Result<u64, ControlError> {
         let lost = if self.may_have_lost_ids() { IDS_LOST_MAX } else { 0 };
         self.turns.ids.lock().await.take(self, reign, count, lost).await
     }
 
-    /// Whether the only copy of the catalogue has lost some of its writes. Partitions that it no longer knows may then
-    /// still be on their shards, with their ids.
+    /// Whether the catalogue's only replica has lost writes. Partitions it has forgotten may then still exist on their
+    /// shards under their ids.
     fn may_have_lost_ids(&self) -> bool {
         let is_only = self.partition().redirect().members.places.len() == 1;
         is_only && self.shard.is_forgetful()

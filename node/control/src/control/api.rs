@@ -30,70 +30,70 @@ macro_rules! requests {
 }
 
 requests! {
-    /// Creates a table; yields its row as a stored item: ACTIVE, or CREATING if that takes longer than `patience`.
+    /// Creates a table. Returns its row as a stored item: ACTIVE, or CREATING if that takes longer than `patience`.
     tables.create_table(asked: &'a ArchivedCreateTable, settings: SettingsChange, patience: Duration)
         -> Vec<u8>;
 
-    /// Changes the settings of a table; yields its row as a stored item. Its partitions hear of it soon.
+    /// Updates a table's settings and returns its row as a stored item. Its partitions are notified asynchronously.
     tables.update_table(asked: &'a ArchivedUpdateTable, settings: SettingsChange) -> Vec<u8>;
 
-    /// Deletes a table; yields its row, DELETING, as a stored item. The table is gone by then, unless that takes longer
-    /// than `patience`.
+    /// Deletes a table and returns its DELETING row as a stored item. Waits up to `patience` for the deletion to
+    /// complete.
     tables.delete_table(name: &'a str, patience: Duration) -> Vec<u8>;
 
-    /// As [`Control::create_table`], for a table that has more to do than keep its items.
+    /// Like [`Control::create_table`], with table features.
     tables.create_full_table(asked: &'a ArchivedCreateFullTable<'_>, patience: Duration) -> Vec<u8>;
 
-    /// As [`Control::update_table`], also for what a table does besides keeping its items. Returns when its partitions know
-    /// that, unless it takes longer than `patience` or is about an index.
+    /// Like [`Control::update_table`], with table features. Waits up to `patience` for the partitions to acknowledge,
+    /// except for index changes.
     tables.update_full_table(asked: &'a ArchivedUpdateFullTable, patience: Duration) -> Vec<u8>;
 
-    /// Makes the ledger, unless it is there; yields its row as [`Control::create_table`] does.
+    /// Creates the ledger if it does not exist. Returns its row as [`Control::create_table`] does.
     tables.make_ledger(patience: Duration) -> Vec<u8>;
 
-    /// Registers a node; durable when it returns.
+    /// Registers a node; durable on return.
     ///
     /// # Errors
-    /// [`ControlError::OtherDisk`] if the node has come with another disk than before, [`ControlError::Removed`] if it was
-    /// removed, and [`ControlError::Replaced`] if another node has its place.
+    /// [`ControlError::OtherDisk`] if the node's disk has changed, [`ControlError::Removed`] if it was removed, and
+    /// [`ControlError::Replaced`] if another node has replaced it.
     registry.register_node(asked: &'a ArchivedRegisterNode) -> ();
 
-    /// Takes in the report of a shard. A node that was joining is up when the report of its last shard is answered.
+    /// Handles a shard's heartbeat. A joining node is up once its last shard's heartbeat is acknowledged.
     ///
     /// # Errors
     /// [`ControlError::Removed`] if the node does not belong to the cluster any more; others if this member does not
     /// lead the catalogue.
     registry.hear(report: &'a ShardReport) -> Heard;
 
-    /// Changes the life of a node as an operator says; durable when it returns. May be repeated.
+    /// Changes a node's state at an operator's request. Idempotent, and durable on return.
     ///
     /// # Errors
     /// [`ControlError::NodeNotFound`] and [`ControlError::NodeInUse`], and those of the catalogue.
     registry.change_node(id: NodeId, change: NodeChange) -> ();
 
-    /// Repairs the members of a shard that has lost records, once for each start of its node. Yields whether all
-    /// members that the catalogue places there are whole by now.
+    /// Repairs the replicas of a shard that has lost records, once per node incarnation. Returns whether all replicas
+    /// that the catalogue lists there are now intact.
     ///
     /// # Errors
     /// If this member does not lead the catalogue.
     rejoins.rejoin(at: Place, incarnation: u64) -> bool;
 
-    /// Makes a table whose partitions begin with content; yields its row as a stored item: ACTIVE, or CREATING if that
-    /// takes longer than `patience`.
+    /// Creates a table from archived data. Returns its row as a stored item: ACTIVE, or CREATING if that takes longer
+    /// than `patience`.
     restores.restore_table(asked: &'a ArchivedRestoreTable, patience: Duration) -> Vec<u8>;
 
-    /// How far the restore of a table is.
+    /// Returns the progress of a table restore.
     restores.ask_restore(table: &'a str) -> Restoring;
 
-    /// Changes a table's point-in-time recovery, if that is wanted, and tells how it is by then. It answers when the
-    /// archive has all partitions, or after `patience`.
+    /// Optionally changes a table's point-in-time recovery, and returns its state. Waits up to `patience` for all
+    /// partitions to be archived.
     backups.change_recovery(table: &'a str, change: Option<RecoveryChange>, patience: Duration) -> Recovery;
 
-    /// Has the archive take everything that a table held at a time, or holds now; yields where that is. After `patience`
-    /// it gives up, and the next attempt goes on from there.
+    /// Archives a table as of a given time, or now, and returns the restore point. Times out after `patience`; a retry
+    /// resumes the work.
     backups.cut_table(table: &'a str, time: Option<Timestamp>, patience: Duration) -> TableCut;
 
-    /// Takes in the report of a shard together with its health.
+    /// Handles a shard's heartbeat with its health report.
     ///
     /// # Errors
     /// Those of [`Control::hear`].
@@ -105,16 +105,16 @@ requests! {
     /// If this member does not lead the catalogue.
     health.describe_health() -> ClusterHealth;
 
-    /// How the cluster is.
+    /// Returns the cluster's state.
     ///
     /// # Errors
     /// If this member does not lead the catalogue.
     health.describe_cluster() -> ClusterState;
 
-    /// Makes, changes or deletes a user; durable when it returns.
+    /// Creates, updates or deletes a user; durable on return.
     users.change_user(asked: &'a ArchivedChangeUser) -> ();
 
-    /// Sets what else belongs to a user, or makes one with it; durable when it returns.
+    /// Sets a user's additional attributes, or creates a user with them; durable on return.
     users.set_user(asked: &'a ArchivedSetUser) -> ();
 }
 
@@ -124,7 +124,7 @@ impl Control {
         Box::pin(self.lead())
     }
 
-    /// Has partitions split as their leaders wish, as far as that is possible now and of use.
+    /// Grants the split requests of partition leaders that are currently possible and useful.
     ///
     /// # Errors
     /// If this member does not lead the catalogue.
@@ -132,7 +132,7 @@ impl Control {
         self.splits().hear_wishes(wishes)
     }
 
-    /// The cluster in a few numbers; nothing if this member does not lead the catalogue, or has not counted yet.
+    /// Summary counts of the cluster. `None` if this member does not lead the catalogue or has no census yet.
     pub fn overview(self: &Rc<Self>) -> Option<Overview> {
         self.health().overview()
     }

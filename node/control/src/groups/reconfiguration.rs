@@ -1,8 +1,8 @@
-//! Orders of the control plane about the members of groups. Each is given to the group's leader, again and again until
-//! it is carried out ([`reconfiguration`](crate::agent::reconfiguration)).
+//! Membership commands from the control plane. Each is resent to the group's leader until it completes
+//! ([`reconfiguration`](crate::agent::reconfiguration)).
 //!
-//! The control plane does one thing at a time with a group: it makes a member that was away when the table was created,
-//! heals the group, moves a member, or deletes it. Leaders have log replicas stand in for lost members all the same.
+//! The control plane runs one operation per group at a time: creating a missing initial member, repair, a move, or
+//! deletion. Leaders replace lost members with log replicas independently.
 
 use super::GroupController;
 use crate::agent::reconfiguration::Unfinished;
@@ -19,19 +19,19 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The groups with which the control plane is doing something.
+/// The groups with a control plane operation in progress.
 #[derive(Default)]
 pub(crate) struct Changes(RefCell<BTreeMap<PartitionId, Rc<Busy>>>);
 
-/// What is being done with one group.
+/// The operation in progress on one group.
 struct Busy {
-    /// The step of a plan, if it is one.
+    /// The placement step, if it is one.
     step: Option<Step>,
-    /// Something else has to be done with the group: this shall end soon.
+    /// Cancellation flag: another operation needs the group.
     is_unwanted: Cell<bool>,
 }
 
-/// The right to do something with a group, until it is dropped.
+/// An exclusive lock on a group, released on drop.
 pub(crate) struct Hold {
     control: Rc<Control>,
     id: PartitionId,
@@ -44,7 +44,7 @@ impl Drop for Hold {
     }
 }
 
-/// An order to the leader of a group.
+/// A command to a group's leader.
 #[derive(Clone, Debug)]
 pub(crate) enum Order {
     Replace(ReplaceMember),
@@ -53,24 +53,24 @@ pub(crate) enum Order {
 }
 
 impl Changes {
-    /// The steps that are being taken.
+    /// The placement steps in progress.
     pub(crate) fn steps(&self) -> Vec<Step> {
         self.0.borrow().values().filter_map(|busy| busy.step).collect()
     }
 
-    /// Whether something is being done with a group.
+    /// Whether a group has an operation in progress.
     pub(crate) fn is_busy(&self, id: PartitionId) -> bool {
         self.0.borrow().contains_key(&id)
     }
 
-    /// Has what is being done with a group end soon.
+    /// Requests cancellation of a group's current operation.
     pub(crate) fn stop(&self, id: PartitionId) {
         self.0.borrow().get(&id).into_iter().for_each(|busy| busy.is_unwanted.set(true));
     }
 }
 
 impl GroupController<'_> {
-    /// Begins to do something with a group; nothing if it is busy.
+    /// Locks a group. `None` if it is busy.
     pub(crate) fn hold(self, id: PartitionId, step: Option<Step>) -> Option<Hold> {
         let mut groups = self.changes.0.borrow_mut();
         if groups.contains_key(&id) {
@@ -81,7 +81,7 @@ impl GroupController<'_> {
         Some(Hold { control: Rc::clone(self.control), id, busy })
     }
 
-    /// Replaces a member that cannot be made whole by a new one with a tree; the row of the partition follows.
+    /// Replaces an unrepairable member with a new storage replica, and updates the partition row.
     pub(crate) async fn replace(
         self,
         reign: Reign,
@@ -92,14 +92,14 @@ impl GroupController<'_> {
         let (partition, generation, kind) = (row.id, row.generation, MemberKind::Storage);
         let order = Order::Replace(ReplaceMember { partition, generation, lost: lost.member, to, kind });
         if row.unmade.iter().any(|member| *member != lost.member) {
-            // The group may have no majority until that founder is made, and that is not done while it is held here.
+            // The group may lack a majority until that initial member is created, which this lock would block.
             self.leader_of(row).await?;
         }
         let hold = self.hold(partition, None).ok_or_else(|| waiting(row, "its membership is changing"))?;
         self.carry_out(reign, row, &order, &hold).await
     }
 
-    /// Has the leader of a group carry an order out, and the row of the partition follow.
+    /// Runs a command on a group's leader, then updates the partition row.
     pub(crate) async fn carry_out(
         self,
         reign: Reign,
@@ -114,10 +114,10 @@ impl GroupController<'_> {
                 Ok(Some(members)) => return self.follow(reign, row, members.seats().collect()).await,
                 Err(error) => error,
             };
-            // As long as the leader is at it, that takes its time.
+            // A command that is still in progress has not failed.
             failures += u32::from(!matches!(error, StepError::Call(CallError::UnderWay { .. })));
             self.catalogue.check(reign)?;
-            // Nobody leads a group that has been split, and its halves get no rows while it is held here.
+            // A split group has no leader, and this lock keeps its children from getting rows.
             let may_be_split = row.split.is_some() && matches!(error, StepError::Waiting(_));
             if failures >= ORDER_FAILURES_MAX
                 || may_be_split
@@ -131,7 +131,7 @@ impl GroupController<'_> {
         }
     }
 
-    /// Gives an order once; if it is carried out, yields the group's members, unless they are the same.
+    /// Sends a command once. On completion, returns the membership if it changed.
     async fn give(self, row: &PartitionRow, order: &Order) -> Result<Option<Membership>, StepError> {
         let (leader, _) = self.leader_of(row).await?;
         if leader == self.control.own {
@@ -152,7 +152,7 @@ impl GroupController<'_> {
         }
     }
 
-    /// The member that certainly leads a group, and the group's members.
+    /// The group's confirmed leader and its membership.
     pub(crate) async fn leader_of(self, row: &PartitionRow) -> Result<(Place, Membership), StepError> {
         for at in self.may_lead(row) {
             if let Ok(Some(MemberState { leased: true, members, .. })) = self.state_at(at, row).await {
@@ -162,7 +162,7 @@ impl GroupController<'_> {
         Err(waiting(row, "it has no leader"))
     }
 
-    /// Asks the members of a group one after the other, until one has an answer: the one that leads.
+    /// Tries a group's members in turn until the leader responds.
     pub(crate) async fn ask_leader<T>(
         self,
         row: &PartitionRow,
@@ -179,7 +179,7 @@ impl GroupController<'_> {
         Err(last)
     }
 
-    /// Where a group may be led, the likeliest place first. Nodes that are away are left out.
+    /// Possible addresses of a group's leader, likeliest first. Omits unreachable nodes.
     pub(crate) fn may_lead(self, row: &PartitionRow) -> impl Iterator<Item = Place> {
         let known = self.reports.group(row.id).filter(|known| known.generation == row.generation);
         let leader = known.as_ref().map(|known| known.leader);
@@ -197,7 +197,7 @@ impl GroupController<'_> {
 }
 
 impl Unfinished {
-    /// What a call to this shard would have ended with.
+    /// The error that a remote call to this shard would have returned.
     pub fn at(self, place: Place) -> CallError {
         let message = self.to_string();
         match self {
@@ -207,7 +207,7 @@ impl Unfinished {
     }
 }
 
-/// A group that has to be tried again later.
+/// The error for a group that must be retried later.
 pub(crate) fn waiting(row: &PartitionRow, reason: &str) -> StepError {
     StepError::Waiting(format!("partition {}: {reason}", row.id))
 }

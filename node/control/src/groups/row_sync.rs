@@ -1,4 +1,4 @@
-//! Rows of partitions follow their groups: a group's own log decides who its members are, and its leader reports them.
+//! Syncs partition rows with their groups: a group's log is authoritative for its membership, which its leader reports.
 
 use super::GroupController;
 use crate::catalogue::Reign;
@@ -12,10 +12,10 @@ use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, PartitionId, Seat};
 
 impl GroupController<'_> {
-    /// Has the rows of all groups whose leaders have reported other members list these.
+    /// Updates the rows of all groups whose leaders have reported a different membership.
     pub(crate) async fn follow_reports(self, reign: Reign) -> Result<(), ControlError> {
         let mut changed = self.reports.changed();
-        // Whoever is changing a group has its row follow afterwards.
+        // An operation in progress updates the row itself when it ends.
         changed.retain(|group| !self.changes.is_busy(group.partition));
         for groups in changed.chunks(GROUPS_AT_ONCE) {
             let _turn = self.catalogue.turn().await?;
@@ -30,7 +30,7 @@ impl GroupController<'_> {
         Ok(())
     }
 
-    /// Has the row of one partition list the present members of its group.
+    /// Updates one partition row to its group's current membership.
     pub(crate) async fn follow(
         self,
         reign: Reign,
@@ -42,7 +42,7 @@ impl GroupController<'_> {
         Ok(self.list(reign, row.id, row.generation, &seats).await?)
     }
 
-    /// Has a row list these members, unless it knows of later ones. If it is gone, its table has been deleted.
+    /// Writes these members to a row, unless it lists newer ones. A missing row means that the table was deleted.
     async fn list(
         self,
         reign: Reign,
@@ -63,7 +63,7 @@ impl GroupController<'_> {
     }
 }
 
-/// Whether these members came after those: each new member of a group has a greater number than all before it.
+/// Whether the first membership is newer than the second. Member ids increase monotonically within a group.
 pub(crate) fn is_newer(seats: &[Seat], others: &[Seat]) -> bool {
     let newest = |seats: &[Seat]| seats.iter().map(|seat| seat.member).max();
     newest(seats) > newest(others)

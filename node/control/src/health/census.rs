@@ -1,4 +1,4 @@
-//! How the cluster is: which partitions lack copies, and how fast the missing ones are made.
+//! The replica census: which partitions are under-replicated, and how fast they are being repaired.
 
 use super::HealthController;
 use crate::ControlError;
@@ -19,75 +19,75 @@ use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The last count of copies, and how far the missing ones are made.
+/// The last census and the repair progress.
 #[derive(Default)]
 pub(crate) struct Counted {
     census: RefCell<Option<(Basis, Rc<Census>)>>,
     progress: Cell<Progress>,
-    /// Nobody counts again before this time, unless asked to.
+    /// No new census before this time, except on request.
     rests_until_ns: Cell<u64>,
 }
 
-/// What a count depends on: as long as this stays, another one would find the same.
+/// The inputs of a census. While they are unchanged, so is its result.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Basis {
     reign: Reign,
     applied: Slot,
     map_version: u64,
-    /// How many nodes were switched off while they were being drained. The map does not show that.
+    /// The number of nodes shut down while draining, which the cluster map does not show.
     off: usize,
     health_version: u64,
 }
 
-/// The copies of all partitions whose tables are there to stay.
+/// Replica counts for the partitions of all active tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Census {
-    /// How many copies a new partition gets.
+    /// The replica count of a new partition.
     wanted: usize,
-    /// How many partitions have no whole copy on a node that runs, how many have one, two, and three.
+    /// The number of partitions with 0, 1, 2 and 3 in-sync storage replicas on running nodes.
     partitions: [u64; 4],
-    /// How many have a member with the recent log only.
+    /// The number of partitions with a log replica.
     stand_ins: u64,
-    /// Copies to be made.
+    /// Replicas still to be created.
     left: u64,
     on_nodes: HashMap<NodeId, CopiesOnNode>,
     endangered: Vec<EndangeredPartition>,
-    /// Replicas on running nodes that do not count as copies.
+    /// Out-of-sync replicas on running nodes.
     pub(super) problems: Problems,
     pub(super) table_names: HashMap<TableId, String>,
 }
 
-/// The cluster in a few numbers, as the leader of the catalogue has counted last.
+/// Summary counts from the catalogue leader's last census.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Overview {
-    /// How many partitions have no whole copy on a node that runs, how many have one, two, and three.
+    /// The number of partitions with 0, 1, 2 and 3 in-sync storage replicas on running nodes.
     pub partitions: [u64; 4],
-    /// Copies to be made.
+    /// Replicas still to be created.
     pub copies_missing: u64,
-    /// Replicas on running nodes that do not count as copies.
+    /// Out-of-sync replicas on running nodes.
     pub replicas_out_of_sync: u64,
-    /// How many nodes are in each life, in the order of [`NodeLife::ALL`].
+    /// The node count per state, in the order of [`NodeLife::ALL`].
     pub nodes: [u64; NodeLife::ALL.len()],
 }
 
-/// What a node holds.
+/// The replica counts of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CopiesOnNode {
-    /// Members of groups.
+    /// All replicas.
     pub all: u64,
-    /// Those that are the last copy of their partition.
+    /// Those that are their partition's last storage replica.
     pub last: u64,
-    /// Those without which their group would have lost most of its members for good.
+    /// Those without which their group would permanently lose its majority.
     pub deciding: u64,
 }
 
-/// How the number of missing copies has changed.
+/// Tracks the number of missing replicas over time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Progress {
     left: u64,
-    /// The most that were missing since none was.
+    /// The peak since it was last zero.
     total: u64,
-    /// When that was so last.
+    /// When it was last at that peak.
     began_ns: u64,
 }
 
@@ -106,7 +106,8 @@ impl Census {
     ) {
         let life = |seat: &Seat| life(seat.place.node).unwrap_or(NodeLife::Gone);
         let runs = |seat: &&Seat| !matches!(life(seat), NodeLife::Down | NodeLife::Gone);
-        // A group that is there has most of its members. Those of a half are all noted until their cores were asked.
+        // An existing group has a majority. A child partition lists all its members as uncreated until their cores have
+        // been queried.
         let unmade = if row.unmade.len() * 2 < row.replicas.len() { row.unmade.as_slice() } else { &[] };
         let is_made = |seat: &&Seat| seat.kind == MemberKind::Storage && !unmade.contains(&seat.member);
         let present = || seats.iter().filter(runs).filter(is_made);
@@ -154,7 +155,7 @@ impl Census {
         problems.into_iter().for_each(|problem| self.problems.add_replica(problem));
     }
 
-    /// Counts the members without which a group would have lost most of them for good.
+    /// Counts the members without which a group would permanently lose its majority.
     fn count_deciding(&mut self, seats: &[Seat], life: impl Fn(NodeId) -> Option<NodeLife>) {
         let may_return = |seat: &&Seat| life(seat.place.node).is_some_and(|life| life != NodeLife::Gone);
         let left: Vec<&Seat> = seats.iter().filter(may_return).collect();
@@ -166,7 +167,7 @@ impl Census {
         }
     }
 
-    /// Adds a partition to the endangered ones, of which the most endangered are kept.
+    /// Adds a partition to the at-risk list, which keeps the worst cases.
     fn name(&mut self, partition: EndangeredPartition) {
         self.endangered.push(partition);
         if self.endangered.len() >= 2 * ENDANGERED_MAX {
@@ -264,7 +265,7 @@ impl HealthController<'_> {
         })
     }
 
-    /// Counts copies now and then, so that it is known how fast missing ones are made.
+    /// Takes a periodic census to measure the repair rate.
     pub(crate) async fn keep_count(self, reign: Reign) -> Result<(), ControlError> {
         let began_ns = self.runtime.now_ns();
         if began_ns < self.counted.rests_until_ns.get() || self.awaits_reports() {
@@ -277,7 +278,7 @@ impl HealthController<'_> {
         Ok(())
     }
 
-    /// The copies of all partitions; counted anew if something has changed since the last time.
+    /// Returns the census, recomputing it if its inputs have changed.
     pub(crate) async fn count_copies(self, reign: Reign) -> Result<Rc<Census>, ControlError> {
         let partition = self.catalogue.partition();
         let (applied, map_version) = (partition.applied(), self.reports.map().version);
@@ -290,7 +291,7 @@ impl HealthController<'_> {
             Some((_, census)) => census,
             None => Rc::new(self.count_anew().await?),
         };
-        // What was counted may have been outdated by another leader, whose reign has begun.
+        // The census may be stale if another leader's term has begun.
         self.catalogue.check(reign)?;
         self.counted.census.replace(Some((basis, census.clone())));
         let mut progress = self.counted.progress.get();
@@ -317,7 +318,7 @@ impl HealthController<'_> {
             let Some(status) = stays.get(&row.table) else { continue };
             let seats = changed.get(&row.id).unwrap_or(&row.replicas);
             census.count(row, seats, &index, |id| lives.get(&id).copied());
-            // A table that is being made holds nothing yet, and is laid out again if it has lost too much.
+            // A table being created has no data yet, and is placed again if it loses too many replicas.
             if *status == TableStatus::Active {
                 census.count_deciding(seats, |id| lives.get(&id).copied());
             }
@@ -329,7 +330,7 @@ impl HealthController<'_> {
     }
 }
 
-/// What is to be said of a node that is up and takes no more copies, or not on all its shards.
+/// The status message for a node that is up but accepts no more replicas on some or all shards.
 fn without_room(node: &KnownNode) -> Option<String> {
     let full = node.shards.iter().filter(|load| is_full(load)).count();
     let (id, all) = (node.row.id, node.shards.len());
@@ -338,7 +339,7 @@ fn without_room(node: &KnownNode) -> Option<String> {
     is_so.then(|| format!("node {id} has no space for more replicas{where_so}"))
 }
 
-/// How many copies a partition gets on these nodes, those that are on their way up among them.
+/// The replica count of a partition on these nodes, including joining ones.
 pub(crate) fn copies_wanted(nodes: &[KnownNode]) -> usize {
     let there = nodes.iter().filter(|node| node.life != NodeLife::Gone);
     let zones: HashSet<&str> = there.map(|node| node.row.zone.as_str()).collect();
@@ -350,7 +351,7 @@ mod tests {
     use super::*;
     use evenkeel_model::{MemberId, Place, ShardId};
 
-    /// A partition with members on these nodes; the last one keeps the recent log only, if said so.
+    /// A partition with members on these nodes. With `stands_in`, the last is a log replica.
     fn row(id: u64, nodes: &[u32], stands_in: bool) -> PartitionRow {
         let seat = |(at, &node): (usize, &u32)| Seat {
             member: MemberId(at as u32 + 1),

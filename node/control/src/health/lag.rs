@@ -27,13 +27,13 @@ pub(super) struct LagTracker {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     InSync,
-    /// New to this leader, or stalled in one sample. It counts as a copy until the next sample decides.
+    /// New to this leader, or stalled in one sample. It counts as in sync until the next sample decides.
     Doubtful,
     OutOfSync(ReplicaCondition),
 }
 
 impl LagTracker {
-    /// Takes in a sample of the leader.
+    /// Records a sample from the leader.
     pub fn sample(&mut self, chosen: Slot, followers: &[FollowerProgress]) {
         let mut history = self.chosen.unwrap_or([chosen; LAG_SAMPLES]);
         let next = |follower: &FollowerProgress| {
@@ -59,7 +59,7 @@ impl LagTracker {
         self.is_level = followers.iter().all(|follower| follower.is_streaming && follower.durable >= chosen);
     }
 
-    /// Takes in a sample without the lease. Returns whether the findings still hold.
+    /// Records a sample without the lease. Returns whether the findings still hold.
     pub fn miss(&mut self) -> bool {
         (self.missed, self.is_level) = (self.missed + 1, false);
         self.missed <= HANDOVER_SAMPLES
@@ -76,7 +76,7 @@ impl LagTracker {
         !self.is_level
     }
 
-    /// The followers that do not count as copies.
+    /// The followers that are out of sync.
     pub fn out_of_sync(&self) -> impl Iterator<Item = (Place, ReplicaCondition)> {
         self.followers.iter().filter_map(|&(place, state)| match state {
             State::OutOfSync(condition) => Some((place, condition)),

@@ -62,7 +62,7 @@ impl Monitor {
         Monitor { own, news, trackers, pending, cursor, restarted_ns, is_behind: false, log_due_ns, latest }
     }
 
-    /// Takes in the answer to a health report, and returns the answer to the report within it.
+    /// Handles the response to a health report, and returns the heartbeat response within it.
     pub fn hear(&mut self, answer: HealthHeard) -> Heard {
         self.is_behind = answer.is_behind;
         answer.heard

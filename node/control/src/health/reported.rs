@@ -109,7 +109,7 @@ impl Reported {
 }
 
 impl ReplicaIndex {
-    /// The storage replicas among `seats` that do not count as copies.
+    /// The storage replicas among `seats` that are out of sync.
     pub fn problems(&self, partition: PartitionId, seats: &[Seat]) -> Vec<ReplicaProblem> {
         let problem = |&Seat { place, .. }: &Seat| {
             if let Some(named) = self.named.get(&(partition, place)) {

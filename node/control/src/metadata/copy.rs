@@ -1,4 +1,4 @@
-//! Following the copy of the catalogue on this core: all of its rows are read once, and then those that have changed.
+//! Updates the map from the local catalogue replica: one full scan, then only the changed rows.
 
 use super::Keeper;
 use crate::catalogue::{catalogue_name, prefix_end};
@@ -14,7 +14,7 @@ use std::rc::Rc;
 type Row = (Vec<u8>, Option<Rc<[u8]>>);
 
 impl<R: Runtime> Keeper<R> {
-    /// Keeps the map equal to a copy of the catalogue, until that cannot be read or has to be read anew.
+    /// Syncs the map with a catalogue replica until that becomes unreadable or needs a full reload.
     pub(super) async fn follow_copy<D: Disk>(&self, copy: &Partition<D, R>) {
         if let Err(error) = self.follow_changes(copy).await {
             tracing::debug!(%error, "cannot read the local catalogue replica");
@@ -30,7 +30,7 @@ impl<R: Runtime> Keeper<R> {
             let rows = read_rows(copy, keys).await?;
             match fresh.take() {
                 None => take_in(&mut self.map.borrow_mut(), &rows),
-                // Until now the former map has answered.
+                // The old map has served lookups until now.
                 Some(mut map) => {
                     take_in(&mut map, &rows);
                     self.keep_words(&mut map).await;
@@ -44,7 +44,7 @@ impl<R: Runtime> Keeper<R> {
         Ok(())
     }
 
-    /// A map of all rows. Some of them may have changed before the last one was read.
+    /// Builds a map from a full scan, during which rows may change.
     async fn read_whole<D: Disk>(&self, copy: &Partition<D, R>) -> Result<Map, ReadError> {
         let mut map = Map::new();
         // A partition without its table would only wait for it.
@@ -72,7 +72,7 @@ impl<R: Runtime> Keeper<R> {
         Ok(map)
     }
 
-    /// Has a new map know what leaders have told the present one.
+    /// Carries the leaders' route updates over to a new map.
     async fn keep_words(&self, map: &mut Map) {
         let mut comparison = Comparison::new(MapPart::Words);
         while let Some(question) = comparison.question(map, false) {
@@ -87,7 +87,7 @@ async fn read_rows<D: Disk, R: Runtime>(
     copy: &Partition<D, R>,
     mut keys: Vec<Vec<u8>>,
 ) -> Result<Vec<Row>, ReadError> {
-    // The halves of a partition stand behind it, and take its place in the map.
+    // Child partitions sort after their parent and replace it in the map.
     keys.sort_unstable();
     keys.dedup();
     let mut rows = Vec::with_capacity(keys.len());

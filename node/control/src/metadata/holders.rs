@@ -1,6 +1,6 @@
-//! Following cores that hold the catalogue, on a core that has no copy of it.
+//! Updates the map from remote catalogue replicas, on a core that has none.
 //!
-//! For rows and for partitions there is one question open all the time. It is answered when something differs.
+//! One long poll each for rows and for partitions is always open, and returns when something differs.
 
 use super::Keeper;
 use crate::limits::{COPY_LOOKED_AT_EVERY, MAP_PAUSE, MAP_PAUSE_MIN, RETRY_PAUSE};
@@ -14,7 +14,7 @@ use evenkeel_model::{Place, Slot};
 use evenkeel_wire::message::{MapPart, MapsCompared, NodeAddress};
 
 impl<R: Runtime> Keeper<R> {
-    /// Keeps the map equal to those of others, until this core has a copy to follow.
+    /// Syncs the map with remote maps until this core has a catalogue replica.
     pub(super) async fn follow_holders(&self, has_copy: impl Fn() -> bool) {
         let over = async {
             while !has_copy() {
@@ -25,11 +25,11 @@ impl<R: Runtime> Keeper<R> {
     }
 
     async fn follow_part(&self, part: MapPart) {
-        // Somebody waits for what the catalogue has by now, or the map is not whole yet.
+        // A caller is waiting for the latest catalogue state, or the map is incomplete.
         let hurries = || self.as_of(part) < self.wanted.get().max(Slot(1));
         loop {
             let patient = async {
-                // What changes within a moment is told together.
+                // Batch changes that arrive close together.
                 self.runtime.sleep(MAP_PAUSE).await;
                 self.ask_holders(part, true).await
             };
@@ -46,7 +46,7 @@ impl<R: Runtime> Keeper<R> {
         }
     }
 
-    /// Compares a part with the first holder of the catalogue that answers and is not older; returns whether one did.
+    /// Compares a part with the first catalogue host that responds and is not behind. Returns whether there was one.
     async fn ask_holders(&self, part: MapPart, waits: bool) -> bool {
         for holder in self.holders() {
             match self.compare_with(holder, part, waits).await {
@@ -89,7 +89,7 @@ impl<R: Runtime> Keeper<R> {
         Ok(changed)
     }
 
-    /// The cores that hold the catalogue, as far as this one knows. The one that leads comes first.
+    /// The known catalogue hosts, leader first.
     pub(crate) fn holders(&self) -> Vec<Place> {
         let mut holders =
             self.catalogue.borrow().as_ref().map(|told| told.copies.clone()).unwrap_or_default();
@@ -101,8 +101,8 @@ impl<R: Runtime> Keeper<R> {
         holders
     }
 
-    /// No known holder of the catalogue has a newer map. So others hold it by now, and its leader says where; or the
-    /// catalogue has lost its last writes, and what it has left counts.
+    /// Called when no known catalogue host has a newer map. Either the catalogue has moved, and its leader reports
+    /// where, or it has lost its last writes and its remaining state is authoritative.
     async fn seek_catalogue(&self, part: MapPart) {
         let slot = self.as_of(part);
         match self.sources.latest().await {
@@ -116,8 +116,8 @@ impl<R: Runtime> Keeper<R> {
         }
     }
 
-    /// Has this core know where nodes are. An address that has changed on the map is newer than any other; one that has
-    /// not may be older than the configuration.
+    /// Updates this core's node addresses. An address that has changed in the map is the newest; an unchanged one may
+    /// be older than the configuration.
     fn learn_addresses(&self) {
         let addresses: Vec<NodeAddress> = self.read(|map| map.nodes().map(address_of).collect());
         let former = self.addresses.replace(addresses.clone());

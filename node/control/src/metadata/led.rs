@@ -1,7 +1,7 @@
-//! What the cores of a node lead, for metadata servers that ask.
+//! The groups that a node's cores lead, as polled by metadata servers.
 //!
-//! An answer is never longer than [`LED_TOLD_MAX`], whatever has happened. What has changed last comes first. The rest
-//! goes to other groups in their turn, so whatever was lost or left out is told again.
+//! A response never exceeds [`LED_TOLD_MAX`] groups. The latest changes come first and other groups fill the rest in
+//! rotation, so lost or omitted updates are eventually resent.
 
 use crate::limits::{LED_NEWS_MAX, LED_TOLD_MAX};
 use crate::mistakes::TOLD_ONCE;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Mutex, MutexGuard};
 
-/// What all shards of a node lead. Its threads share it.
+/// The groups led by a node's shards. Shared between its threads.
 pub struct LedGroups {
     incarnation: u64,
     state: Mutex<State>,
@@ -22,7 +22,7 @@ pub struct LedGroups {
 #[derive(Default)]
 struct State {
     groups: BTreeMap<PartitionId, Group>,
-    /// The groups by the numbers of their last changes.
+    /// The groups by the sequence number of their last change.
     changes: BTreeMap<u64, PartitionId>,
     /// How many changes there were.
     count: u64,
@@ -37,12 +37,12 @@ struct Group {
 }
 
 impl LedGroups {
-    /// Nothing yet. `incarnation` is another number after each start of the node.
+    /// Starts empty. `incarnation` changes with each restart of the node.
     pub fn new(incarnation: u64) -> LedGroups {
         LedGroups { incarnation, state: Mutex::default() }
     }
 
-    /// Takes note of what has changed about the groups that a shard leads. Idle ones cost nothing.
+    /// Records changes to the groups that a shard leads. Idle groups cost nothing.
     pub fn note<D: Disk, R: Runtime>(&self, shard: &Shard<D, R>, news: &LedNews, own: ShardId) {
         let changed = news.take();
         if changed.is_empty() {
@@ -61,7 +61,7 @@ impl LedGroups {
         }
     }
 
-    /// Answers a metadata server. `errs` tells which mistakes a test wants to be made.
+    /// Responds to a metadata server. `errs` returns whether a mutant is enabled.
     pub fn answer(&self, question: AskLed, errs: impl Fn(Mistake) -> bool) -> Led {
         let state = self.state();
         let changes = state.changes.range((Excluded(question.after), Unbounded));
@@ -83,7 +83,7 @@ impl LedGroups {
 }
 
 impl State {
-    /// Forgets a group that a shard leads no more. Whoever leads it speaks of it.
+    /// Removes a group that a shard no longer leads. Its new leader reports it.
     fn forget(&mut self, shard: ShardId, id: PartitionId) {
         if self.groups.get(&id).is_some_and(|group| group.shard == shard)
             && let Some(group) = self.groups.remove(&id)
@@ -92,7 +92,7 @@ impl State {
         }
     }
 
-    /// Whether a shard says something new. Another shard may not have noticed yet that it leads no more.
+    /// Whether a shard's update is new. Another shard may not have noticed yet that it lost leadership.
     fn is_news(&self, shard: ShardId, word: Word) -> bool {
         self.groups.get(&word.partition).is_none_or(|known| match known.shard == shard {
             true => known.told.word != word,

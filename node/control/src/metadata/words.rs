@@ -1,4 +1,4 @@
-//! Hearing from leaders where the members of their groups are, and finding out from other maps what was missed of that.
+//! Collects route updates from leaders, and recovers missed ones from other maps.
 
 use super::{Keeper, KeeperCounts};
 use crate::limits::{LED_ASKED_EVERY, WORDS_COMPARED_EVERY};
@@ -8,23 +8,23 @@ use evenkeel_wire::message::{AskLed, MapPart, Whereabouts};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 
-/// How far a node has told what it leads.
+/// The position reached in a node's route updates.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Heard {
     incarnation: u64,
     next: AskLed,
 }
 
-/// A node that has not answered yet.
+/// A pending request to a node.
 type Asked<'a> = (NodeId, Pin<Box<dyn Future<Output = ()> + 'a>>);
 
 impl<R: Runtime> Keeper<R> {
-    /// Asks each node what it leads, again and again.
+    /// Polls each node for the groups it leads.
     pub(super) async fn hear_leaders(&self) {
         let mut asked: Vec<Asked<'_>> = Vec::new();
         loop {
             for node in self.nodes_to_ask() {
-                // One that takes long is asked once, and holds up nobody else.
+                // A slow node gets one request at a time and blocks no other.
                 if asked.iter().all(|(waiting, _)| *waiting != node) {
                     asked.push((node, Box::pin(self.hear_from(node))));
                 }
@@ -53,14 +53,14 @@ impl<R: Runtime> Keeper<R> {
         let news = led.groups.iter().filter(|told| self.hear(told)).count();
         let counts = self.counts.get();
         self.counts.set(KeeperCounts { words: counts.words + news as u64, ..counts });
-        // What is said of partitions that the map lacks is lost, and so it is asked for again. A node that has started
-        // anew counts its changes anew.
+        // Updates for partitions missing from the map are dropped, so request them again. A restarted node resets its
+        // sequence numbers.
         let is_told = self.is_whole() && (led.incarnation == incarnation || next.after == 0);
         let next = AskLed { after: if is_told { led.upto } else { 0 }, turn: led.turn };
         self.heard.borrow_mut().insert(node, Heard { incarnation: led.incarnation, next });
     }
 
-    /// Takes in the word of a leader; whether it was news to the map.
+    /// Applies a leader's route update. Returns whether it changed the map.
     fn hear(&self, told: &Whereabouts) -> bool {
         if told.table != TableId::CATALOGUE {
             return self.map.borrow_mut().hear(told);
@@ -72,12 +72,12 @@ impl<R: Runtime> Keeper<R> {
         false
     }
 
-    /// Compares the words of leaders with one holder of the catalogue after the other.
+    /// Compares route versions with each catalogue host in rotation.
     pub(super) async fn compare_words(&self) {
         for turn in 0.. {
             self.until(|| self.is_whole()).await;
             let (mut holders, map) = (self.holders(), self.nodes.map());
-            // Those that only used to hold it would take their turns in vain.
+            // Skip former catalogue hosts.
             holders.retain(|holder| map.catalogue.is_empty() || map.catalogue.contains(holder));
             if let Some(&holder) = holders.get(turn % holders.len().max(1)) {
                 match self.compare_with(holder, MapPart::Words, false).await {

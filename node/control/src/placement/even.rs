@@ -1,8 +1,8 @@
-//! Evens out what nodes carry, and then what the shards of each node carry, with as few moves as do it.
+//! Balances load across nodes, then across each node's shards, with few moves.
 //!
-//! A move is planned only if its two nodes or shards are clearly uneven, so small differences stay. Only nodes that have
-//! been up for long are given more: one that comes and goes moves nothing. Nor does anything move while groups lack
-//! copies, because the cluster has less to give then.
+//! A move requires a clear imbalance between its two nodes or shards. Only stable nodes receive replicas, so a flapping
+//! node causes no moves. Nothing moves while groups are under-replicated, because the cluster then has less spare
+//! capacity.
 
 use super::ledger::{Group, Ledger, Standing};
 use super::scales::{KINDS, Offer, Offers};
@@ -11,8 +11,8 @@ use super::{COPIES, Planner};
 use evenkeel_model::{MemberKind, PartitionId, Seat};
 
 impl Planner<'_> {
-    /// Moves copies from nodes that carry much to nodes that carry little. Copies that lead stay, and so does the
-    /// catalogue: nodes find each other by it.
+    /// Moves replicas from heavily to lightly loaded nodes. Leaders stay, as does the catalogue, through which nodes
+    /// discover each other.
     pub(super) fn even_out(&mut self) {
         if self.is_healing() {
             return;
@@ -60,14 +60,14 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether a group lacks a copy that can be made or may come back. One that cannot be helped would hold up moves for
-    /// ever.
+    /// Whether a group lacks a replica that can be rebuilt or may return. Counting unrepairable groups would block
+    /// moves forever.
     fn is_healing(&self) -> bool {
         let mut groups = self.view.groups.iter().zip(&self.is_stuck);
         groups.any(|(group, is_stuck)| !is_stuck && !group.is_busy && self.ledger.lacks_copy(group))
     }
 
-    /// For each zone, the nodes that carry least of one kind or another and may take more.
+    /// Per zone, the eligible nodes that are least loaded in some dimension.
     fn lightest(&self) -> Vec<Vec<usize>> {
         let may_take = |node: &usize| {
             let account = &self.ledger.accounts[*node];
@@ -84,7 +84,7 @@ impl Planner<'_> {
         self.ledger.zones.iter().map(|zone| of_zone(&zone.takers)).collect()
     }
 
-    /// Moves a copy to the best place for it, if that still makes nodes more even.
+    /// Moves a replica to its best target, if that still improves the balance.
     fn move_copy(&mut self, offer: &Offer) -> Option<Step> {
         let view = &self.view.groups[offer.group];
         let group = self.ledger.group(view).ok()?;
@@ -105,8 +105,8 @@ impl Planner<'_> {
         Some(Step::Replace { partition, lost, to: site.place, kind: MemberKind::Storage })
     }
 
-    /// Moves a copy to another shard of its node, if that still makes them more even. The halves of a partition begin on
-    /// the same shards, so however hot they are, nodes alone would not part them.
+    /// Moves a replica to another shard of its node, if that still improves the balance. Child partitions start on the
+    /// same shards, and node-level balancing alone would never separate them.
     fn move_aside(&mut self, offer: &Offer) -> Option<Step> {
         let view = &self.view.groups[offer.group];
         let (lost, burden) = (view.seats[offer.seat], self.ledger.burden(view));
@@ -122,7 +122,7 @@ impl Planner<'_> {
     }
 }
 
-/// Whether a group has three copies on nodes that are up.
+/// Whether a group has three storage replicas on nodes that are up.
 fn is_whole(ledger: &Ledger<'_>, group: &Group<'_>) -> bool {
     let is_good = |(seat, &node): (&Seat, &usize)| {
         seat.kind == MemberKind::Storage && ledger.accounts[node].standing == Standing::Up

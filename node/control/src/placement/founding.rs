@@ -1,10 +1,10 @@
-//! Where the copies of a new table's partitions go: each in a zone of its own, and evenly over nodes that are up.
+//! Initial placement of a new table's replicas: one per zone, spread evenly over the nodes that are up.
 //!
-//! A cluster of fewer than three zones keeps one copy, which gets company once there are three. If a zone has no node
-//! that is up, its copies go to one that should come back, and are made when it does.
+//! With fewer than three zones a partition has one replica, and grows once there are three. If a zone has no node up,
+//! its replicas are assigned to a node that should return, and created when it does.
 //!
-//! A partition that begins with content has one copy at first, which others join. They come in together, so that needs
-//! three zones. While only two have a node that is up, the partition is placed as every other one.
+//! A restored partition starts with one replica. The other two join together, which needs three zones. While only two
+//! zones have a node up, it is placed like any other partition.
 
 use super::COPIES;
 use super::ledger::is_full;
@@ -15,16 +15,16 @@ use evenkeel_model::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A shard carries much if it has so many times the average.
+/// A shard is heavily loaded at this multiple of the average.
 const MUCH: f64 = 1.2;
 
-/// How good a shard is for a new copy; the best first.
+/// A shard's suitability for a new replica, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Up,
-    /// It is up and has little room.
+    /// Up, but with little headroom.
     Full,
-    /// It is on its way up.
+    /// Still joining.
     Joining,
     Suspect,
     Leaving,
@@ -32,12 +32,12 @@ enum Rank {
     Gone,
 }
 
-/// A shard that may get copies.
+/// A candidate shard.
 struct Host<'a> {
     place: Place,
     zone: &'a str,
     rank: Rank,
-    /// Copies of this table on it, and a half if it carries much already: then it has its turn later.
+    /// Its replicas of this table, plus 0.5 if it is heavily loaded, so that it is picked later.
     copies: f64,
     /// The same for the groups that it leads.
     leads: f64,
@@ -57,8 +57,8 @@ pub fn place(nodes: &[NodeView], table: TableId, first_id: u64, count: usize) ->
     (0..count).map(row).collect()
 }
 
-/// The rows of partitions that begin with content, of these ranges. Nodes that are up must be able to take it in, and there
-/// must be one.
+/// The rows of restored partitions with these ranges. Their data is loaded on nodes that are up, so at least one must
+/// be.
 pub fn place_content(
     nodes: &[NodeView],
     table: TableId,
@@ -93,7 +93,7 @@ fn new_row(id: u64, generation: Generation, founders: Vec<Seat>) -> PartitionRow
     }
 }
 
-/// How many shards there are on nodes that have not left for good; at least 1.
+/// The shard count of nodes that are not permanently gone; at least 1.
 pub fn shard_count(nodes: &[NodeView]) -> usize {
     let there = nodes.iter().filter(|node| node.life != NodeLife::Gone);
     there.map(|node| node.shards.len()).sum::<usize>().max(1)
@@ -113,8 +113,8 @@ impl Rank {
     }
 }
 
-/// The shards that get copies, and how many copies each partition gets. They come shard by shard and node by node, so
-/// that consecutive ones are on different nodes.
+/// The candidate shards and the replica count per partition. Shards are interleaved so that consecutive ones are on
+/// different nodes.
 fn hosts<'a>(nodes: &'a [NodeView], table: TableId) -> (Vec<Host<'a>>, usize) {
     let shards =
         move || nodes.iter().flat_map(|node| node.shards.iter().enumerate().map(move |shard| (node, shard)));
@@ -140,7 +140,7 @@ fn hosts<'a>(nodes: &'a [NodeView], table: TableId) -> (Vec<Host<'a>>, usize) {
     let mut ranks: Vec<Rank> = best.values().copied().collect();
     ranks.sort_unstable();
     let (copies, worst) = match ranks[..] {
-        // Without a majority of its members a group cannot begin, so two zones have to be at work.
+        // A group needs a majority to start, so two zones must be up.
         [_, second, third, ..] if second <= Rank::Leaving && third <= Rank::Down => (COPIES, third),
         [first, ..] => (1, first),
         [] => (1, Rank::Gone),
@@ -152,14 +152,14 @@ fn hosts<'a>(nodes: &'a [NodeView], table: TableId) -> (Vec<Host<'a>>, usize) {
     (hosts, copies)
 }
 
-/// The members of the next partition, the one that should lead first: where least is led. The others go where least is
-/// carried.
+/// The members of the next partition. The intended leader comes first, on the shard with the fewest leaders; the others
+/// go to the least loaded shards.
 fn replicas(hosts: &mut [Host<'_>], copies: usize) -> Vec<Seat> {
     let mut chosen: Vec<usize> = Vec::with_capacity(copies);
     while chosen.len() < copies {
         let leads = chosen.is_empty();
         let order = |host: &Host<'_>| match leads {
-            // While a cluster begins, a node that comes up a moment later than others still leads as much.
+            // During cluster startup, a node that comes up slightly later still gets its share of leaders.
             true => (host.rank.max(Rank::Joining), host.leads),
             false => (host.rank, host.copies),
         };
@@ -201,7 +201,7 @@ mod tests {
         list.iter().map(node).collect()
     }
 
-    /// How often each node is among the members of these partitions.
+    /// The replica count per node for these partitions.
     fn copies_by_node(rows: &[PartitionRow]) -> BTreeMap<u32, usize> {
         let mut copies = BTreeMap::new();
         for seat in rows.iter().flat_map(|row| &row.replicas) {
@@ -289,7 +289,7 @@ mod tests {
             let mut list = vec![(1, "a", 1, UP), (2, "b", 1, UP), (3, "c", 1, life)];
             let alone = place(&nodes(&list), TableId(1), 1, 3);
             assert_eq!(copies_by_node(&alone), BTreeMap::from([(1, 3), (2, 3), (3, 3)]), "{life}");
-            // Only one that is on its way up leads as much as the others.
+            // Only a joining node gets as many leaders as the others.
             let leads = alone.iter().filter(|row| row.replicas[0].place.node == NodeId(3)).count();
             assert_eq!(leads, usize::from(life == NodeLife::Joining), "{life}");
             list.extend([(4, "c", 1, UP), (5, "d", 1, life)]);

@@ -1,4 +1,4 @@
-//! Has members on other nodes lead where a node leads much more than others, is drained, or takes in many copies.
+//! Transfers leadership away from nodes that lead far more than others, are draining, or are receiving many snapshots.
 
 use super::Planner;
 use super::ledger::{Account, Group, Ledger, Standing, lead_shares};
@@ -6,12 +6,12 @@ use super::scales::{Offer, Offers};
 use super::view::{GroupView, Step};
 use evenkeel_model::{MemberKind, PartitionId};
 
-/// Nodes are relieved only if they are at most one in so many. Then the others lead a third more at most.
+/// At most 1/N of the nodes shed leadership, so the others lead at most a third more.
 const RELIEVED_PART: usize = 4;
 
 impl Planner<'_> {
-    /// Has others lead in the place of nodes that take in as many copies as they may. Reads go to the leader and a write
-    /// needs only two members, so no client waits for such a node then.
+    /// Moves leadership off nodes at their limit of incoming snapshots. Reads go to the leader and a write needs only
+    /// two members, so no client then waits for such a node.
     pub(super) fn relieve(&mut self) {
         let up = || self.ledger.accounts.iter().filter(|account| account.standing == Standing::Up);
         let strained = up().filter(|account| self.is_strained(account)).count();
@@ -37,13 +37,13 @@ impl Planner<'_> {
         account.busy >= self.limits.repairs_at_once
     }
 
-    /// Whether a member is fit to take the lead although its group does not need that.
+    /// Whether a member is eligible for an optional leadership transfer.
     fn may_lead_more(&self, group: &Group<'_>, heir: usize) -> bool {
         let account = &self.ledger.accounts[group.nodes[heir]];
         account.is_settled && !self.is_strained(account) && !is_unready(group.view, heir)
     }
 
-    /// Evens out what nodes lead. The catalogue stays where it is led: the control plane would have to begin anew.
+    /// Balances leaders across nodes. The catalogue's leader stays, because moving it restarts the control plane.
     pub(super) fn spread_leads(&mut self) {
         let mut offers = Offers::new(self.ledger.accounts.len(), self.limits.leads_at_once);
         for (at, view) in self.view.groups.iter().enumerate() {
@@ -74,12 +74,13 @@ impl Planner<'_> {
         }
     }
 
-    /// Has any other member lead.
+    /// Transfers leadership to any other member.
     pub(super) fn hand_over(&mut self, group: &Group<'_>, leader: usize) -> Option<Step> {
         self.hand_to(group, leader, |_, _, _| true)
     }
 
-    /// Has the member lead whose node leads least, of those that are fit. One that could not do so lately comes last.
+    /// Transfers leadership to the eligible member whose node leads least. One with a recent failed transfer comes
+    /// last.
     fn hand_to(
         &mut self,
         group: &Group<'_>,
@@ -96,7 +97,7 @@ impl Planner<'_> {
         self.lead(group, leader, heir)
     }
 
-    /// Has a member lead, unless too much is changing already for its node or that of the leader.
+    /// Transfers leadership to a member, unless its node or the leader's has too many changes in progress.
     fn lead(&mut self, group: &Group<'_>, leader: usize, heir: usize) -> Option<Step> {
         let nodes = [group.nodes[leader], group.nodes[heir]];
         if nodes.iter().any(|&node| self.ledger.accounts[node].leads_changed >= self.limits.leads_at_once) {
@@ -114,7 +115,7 @@ fn is_unready(group: &GroupView, seat: usize) -> bool {
     group.unready == Some(group.seats[seat].member)
 }
 
-/// The members that could lead in the place of the leader.
+/// The members that could succeed the leader.
 fn heirs(ledger: &Ledger<'_>, group: &Group<'_>, leader: usize) -> impl Iterator<Item = usize> {
     let may_lead = move |&at: &usize| {
         let is_up = ledger.accounts[group.nodes[at]].standing == Standing::Up;

@@ -1,5 +1,5 @@
-//! What each node carries, and what it may still take on, while a plan is made. Whatever the plan adds is counted at
-//! once, so that its steps fit together.
+//! Tracks each node's load and spare capacity during planning. Each planned step is counted immediately, so the steps
+//! are consistent with each other.
 
 use super::scales::{KINDS, Scales, Shares};
 use super::view::{GroupView, NodeView, PlacementLimits, ShardLoad, Step, View};
@@ -8,23 +8,23 @@ use evenkeel_model::{MemberId, MemberKind, NodeId, NodeLife, Place, Seat, ShardI
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
-/// One part in so many of a shard's space stays free of copies: merges need room too.
+/// 1/N of a shard's space is kept free of replicas, for flushes.
 const KEPT_PART: u64 = 20;
-/// How long the copies on a node that is back may take to rejoin their groups by themselves.
+/// How long the replicas of a returned node may take to rejoin their groups unaided.
 const RETURN_MS: u64 = 60_000;
-/// So long after a node was lost, all its copies have been made on others.
+/// This long after a node is lost, all its replicas are assumed to be rebuilt.
 const MADE_ANEW_MS: u64 = 86_400_000;
 
-/// What a node is good for.
+/// A node's eligibility for placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It takes copies.
+    /// Accepts new replicas.
     Up,
-    /// It takes none now, but those that it has count.
+    /// Accepts no new replicas, but its existing ones count.
     Unsure,
-    /// It works, and its copies have to leave it.
+    /// Running, but its replicas must move away.
     Leaving,
-    /// It is down, and may come back with its copies.
+    /// Down, and may return with its replicas.
     Away,
     /// It has been down for too long, or was removed.
     Lost,
@@ -37,28 +37,28 @@ impl Standing {
     }
 }
 
-/// A node, as the plan goes on.
+/// A node's state during planning.
 pub(super) struct Account {
-    /// Which one.
+    /// The node id.
     pub id: NodeId,
-    /// Its zone, by its index in the ledger.
+    /// The index of its zone.
     pub zone: usize,
-    /// What it is good for.
+    /// Its eligibility.
     pub standing: Standing,
-    /// Whether it has been up for long enough to be given more to carry.
+    /// Whether it has been up long enough to receive more load.
     pub is_settled: bool,
-    /// Whether its copies may be about to rejoin groups in which log replicas stand in for them.
+    /// Whether its replicas may soon rejoin groups that replaced them with log replicas.
     pub is_expected: bool,
-    /// Copies that it is taking in, and copies that it is giving away.
+    /// Incoming plus outgoing replica moves.
     pub busy: u32,
-    /// How many groups it begins or ceases to lead in this plan.
+    /// Leadership transfers to or from it in this plan.
     pub leads_changed: u32,
     shards: Vec<Room>,
-    /// Which of its shards carries how much.
+    /// The load of each of its shards.
     cores: Scales,
 }
 
-/// What a shard has room for.
+/// A shard's headroom.
 struct Room {
     free_bytes: u64,
     kept_bytes: u64,
@@ -68,81 +68,81 @@ struct Room {
 pub(super) struct Zone<'a> {
     /// Its name.
     pub name: &'a str,
-    /// The nodes that take copies, by their index in the ledger.
+    /// The indexes of the nodes that accept replicas.
     pub takers: Vec<usize>,
     /// Whether it has a node that is not lost.
     pub is_there: bool,
-    /// Whether copies may come back with one of its nodes.
+    /// Whether replicas may return with one of its nodes.
     pub is_expecting: bool,
-    /// Whether it has lost a node for good, and groups may still lack the copies that were there.
+    /// Whether it has permanently lost a node whose replicas may not be rebuilt yet.
     pub has_lost: bool,
 }
 
-/// What a copy takes of a node.
+/// The load that a replica puts on a node.
 pub(super) struct Burden {
-    /// As shares of all there is in the cluster.
+    /// As fractions of the cluster totals.
     pub shares: Shares,
     /// Its size.
     pub bytes: u64,
 }
 
-/// A group whose members live on nodes that are on record.
+/// A group whose members are all on registered nodes.
 pub(super) struct Group<'a> {
     /// The group.
     pub view: &'a GroupView,
-    /// The node of each member, by its index in the ledger.
+    /// The node index of each member.
     pub nodes: Vec<usize>,
 }
 
-/// Where a new copy could go.
+/// A candidate location for a new replica.
 pub(super) struct Site {
     /// The shard.
     pub place: Place,
-    /// Its node, by its index in the ledger.
+    /// The index of its node.
     pub node: usize,
-    /// Whether that has been up for long.
+    /// Whether the node is stable.
     pub is_settled: bool,
     cost: f64,
 }
 
-/// Why there is no place for a copy; the last one passes by itself.
+/// Why a replica cannot be placed. The last reason is transient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Obstacle {
-    /// No node is up where it could go.
+    /// No candidate node is up.
     NoNode,
-    /// None of them has room.
+    /// No candidate has headroom.
     NoRoom,
-    /// One may have room, but is taking in as much as it should.
+    /// A candidate may have headroom, but is at its limit of incoming replicas.
     Busy,
 }
 
-/// What all nodes carry.
+/// The load of all nodes.
 pub(super) struct Ledger<'a> {
     /// The nodes, in the order of the view.
     pub accounts: Vec<Account>,
     /// The zones, by name.
     pub zones: Vec<Zone<'a>>,
-    /// Who carries how much data.
+    /// Replica load per node.
     pub copies: Scales,
-    /// Who leads how much.
+    /// Leader load per node.
     pub leads: Scales,
     by_id: HashMap<NodeId, usize>,
-    /// Copies, bytes and requests of all groups together.
+    /// Total replicas, bytes and requests of all groups.
     all: Shares,
 }
 
-/// The free space that a shard keeps for itself.
+/// The free space that a shard reserves.
 fn kept_bytes(load: &ShardLoad) -> u64 {
     load.used_bytes / KEPT_PART + load.free_bytes / KEPT_PART
 }
 
-/// Whether a shard takes no more copies, however small they are. One that has not reported is not full.
+/// Whether a shard accepts no replica of any size. One that has not reported is not full.
 pub(crate) fn is_full(load: &ShardLoad) -> bool {
     load.free_bytes < kept_bytes(load)
 }
 
 impl Account {
-    /// `core` is the part of the whole cluster's load that each shard should carry.
+    /// `core` is each shard's target fraction of the cluster load.
     fn new(node: &NodeView, zone: usize, core: f64, now_ms: u64, limits: &PlacementLimits) -> Account {
         let for_ms = now_ms.saturating_sub(node.since_ms);
         let is_known = |load: &ShardLoad| load.used_bytes > 0 || load.free_bytes > 0;
@@ -154,8 +154,8 @@ impl Account {
             NodeLife::Down | NodeLife::Gone => Standing::Lost,
         };
         let is_expected = match node.life {
-            // The control plane may have begun a moment ago, and not know yet that the node is down.
-            // If it is up since a time to come, the clock was set back.
+            // A control plane that has just started may not know yet that the node is down. A start time in the future
+            // means that the clock was set back.
             NodeLife::Up => {
                 let is_back_lately =
                     node.since_ms <= now_ms && for_ms < RETURN_MS.min(limits.replace_after_ms);
@@ -177,7 +177,7 @@ impl Account {
         }
     }
 
-    /// The shard that carries least of those that have room for a copy and may get it.
+    /// The least loaded eligible shard with headroom for a replica.
     pub fn room_for(&self, burden: &Burden, may: &dyn Fn(Place) -> bool) -> Option<Place> {
         let place = |shard: usize| Place { node: self.id, shard: ShardId(shard as u16) };
         let has_room = |room: &Room| room.free_bytes >= room.kept_bytes.saturating_add(burden.bytes);
@@ -188,7 +188,7 @@ impl Account {
         least.map(|(_, shard)| place(shard))
     }
 
-    /// Another shard that could take a copy over, and what is gained by that; nothing if both are even enough.
+    /// A better shard for a replica, and the gain from moving it. `None` if they are balanced enough.
     pub fn calmer_shard(&self, from: Place, burden: &Burden) -> Option<(f64, Place)> {
         let to = self.room_for(burden, &|place| place != from)?;
         let gain = self.cores.gain(self.index(from)?, self.index(to)?, &burden.shares)?;
@@ -202,7 +202,7 @@ impl Account {
 }
 
 impl Site {
-    /// The better place first: on a node that has been up for long, and that carries little.
+    /// Orders candidates best first: stable, lightly loaded nodes.
     pub fn order(&self, other: &Site) -> Ordering {
         other.is_settled.cmp(&self.is_settled).then(self.cost.total_cmp(&other.cost))
     }
@@ -218,7 +218,7 @@ impl Group<'_> {
 }
 
 impl<'a> Ledger<'a> {
-    /// What nodes carry once all steps under way have ended.
+    /// Computes node loads as if all steps in progress had completed.
     pub fn new(view: &'a View, limits: &PlacementLimits, under_way: &UnderWay<'_>) -> Ledger<'a> {
         let mut names: Vec<&str> = view.nodes.iter().map(|node| node.zone.as_str()).collect();
         names.sort_unstable();
@@ -246,7 +246,7 @@ impl<'a> Ledger<'a> {
             copies: Scales::new(strength.clone()),
             leads: Scales::new(strength),
             by_id: view.nodes.iter().enumerate().map(|(at, node)| (node.id, at)).collect(),
-            // They are divided by.
+            // These are used as divisors.
             all: all.map(|all| all.max(1.0)),
         };
         if view.is_partial {
@@ -264,7 +264,7 @@ impl<'a> Ledger<'a> {
         ledger
     }
 
-    /// Counts what nodes report: copies, their bytes, and leads.
+    /// Adds the reported replica counts, bytes and leader counts.
     fn enter_reports(&mut self, nodes: &[NodeView]) {
         let [copies, bytes, _] = self.all;
         for (at, node) in nodes.iter().enumerate() {
@@ -277,8 +277,8 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// Counts what a group takes of its nodes. A log replica takes next to nothing; the copy that it stands in for may
-    /// come back, and counts where it was.
+    /// Adds a group's load to its nodes. A log replica is negligible; the replica it replaced may return, and counts at
+    /// its old address.
     fn enter(&mut self, group: &GroupView) {
         let burden = self.burden(group);
         for seat in &group.seats {
@@ -295,7 +295,7 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// A node without some of its copies is not trusted with others yet.
+    /// A node that is missing replicas receives no others yet.
     fn await_copy(&mut self, group: &GroupView) {
         let has_stand_in = group.seats.iter().any(|seat| seat.kind == MemberKind::Log);
         let Some(former) = group.former.filter(|_| has_stand_in) else { return };
@@ -304,7 +304,7 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// Counts a step under way as if it had ended. Until then, the group may list its new members already.
+    /// Counts a step in progress as complete. The group may already list its new members.
     fn begin(&mut self, group: &GroupView, step: &Step) {
         let burden = self.burden(group);
         let place_of = |member: MemberId| {
@@ -343,7 +343,7 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// A copy is made at this place.
+    /// Accounts for a new replica on this shard.
     pub fn take_in(&mut self, place: Place, burden: &Burden) {
         let Some(&node) = self.by_id.get(&place.node) else { return };
         self.carry(node, place, burden);
@@ -354,7 +354,7 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// A node that works gives a copy away.
+    /// Accounts for a replica leaving a running node.
     pub fn let_go(&mut self, place: Place, burden: &Burden) {
         let Some(&node) = self.by_id.get(&place.node) else { return };
         self.copies.take(node, &burden.shares);
@@ -365,7 +365,7 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// Whether the copy may still come back for which the log replica at this place, in this zone, stands in.
+    /// Whether the replica replaced by the log replica at `log`, in `zone`, may still return.
     pub fn may_return(&self, group: &GroupView, log: Place, zone: usize) -> bool {
         let zone = &self.zones[zone];
         let may_come_from = |account: &Account| {
@@ -374,8 +374,8 @@ impl<'a> Ledger<'a> {
         };
         match group.former {
             _ if group.is_overdue => false,
-            // It had to make room for the log replica, and is gone. Another node can take a new copy at once. If there
-            // is none, but one may be back soon, the log replica need not make room in its turn.
+            // It was dropped for the log replica. Another node can take a new replica immediately. If there is none but
+            // one may return soon, the log replica need not be dropped in turn.
             Some(former) if former == log => {
                 let is_here = |&node: &usize| self.accounts[node].id == log.node;
                 zone.is_expecting && zone.takers.iter().all(is_here)
@@ -383,12 +383,12 @@ impl<'a> Ledger<'a> {
             Some(former) => {
                 self.by_id.get(&former.node).is_some_and(|&node| may_come_from(&self.accounts[node]))
             }
-            // If the zone has lost no node, that of the copy was silent for a moment only.
+            // If the zone has lost no node, the replica's node was only briefly unreachable.
             None => zone.is_expecting || group.is_lost_lately && !zone.has_lost,
         }
     }
 
-    /// Whether a group with three members has fewer copies that work.
+    /// Whether a three-member group has fewer than three working storage replicas.
     pub fn lacks_copy(&self, group: &GroupView) -> bool {
         let is_copy = |seat: &Seat| {
             let node = self.by_id.get(&seat.place.node);
@@ -397,24 +397,24 @@ impl<'a> Ledger<'a> {
         group.seats.len() == COPIES && !group.seats.iter().all(is_copy)
     }
 
-    /// Where the copy is for which the log replica at this place, in this zone, stands in, if it could come back now.
+    /// The address of the replica replaced by the log replica at `log`, in `zone`, if it could rejoin now.
     pub fn returning(&self, group: &GroupView, log: Place, zone: usize) -> Option<Place> {
         let former = group.former.filter(|former| *former != log)?;
         let is_up = self.accounts[*self.by_id.get(&former.node)?].standing == Standing::Up;
         (is_up && self.may_return(group, log, zone)).then_some(former)
     }
 
-    /// What a copy of a group takes of a node.
+    /// The load of one replica of a group.
     pub fn burden(&self, group: &GroupView) -> Burden {
         let [copies, bytes, traffic] = self.all;
         let shares = [1.0 / copies, group.bytes as f64 / bytes, group.traffic as f64 / traffic];
         Burden { shares, bytes: group.bytes }
     }
 
-    /// A group with the nodes of its members.
+    /// Resolves the nodes of a group's members.
     ///
     /// # Errors
-    /// A node that is not on record.
+    /// The id of an unregistered node.
     pub fn group<'g>(&self, view: &'g GroupView) -> Result<Group<'g>, NodeId> {
         let node = |seat: &Seat| self.by_id.get(&seat.place.node).copied().ok_or(seat.place.node);
         let nodes = view.seats.iter().map(node).collect::<Result<_, _>>()?;
@@ -430,7 +430,7 @@ impl<'a> Ledger<'a> {
         (0..self.zones.len()).filter(move |&zone| !is_held(zone))
     }
 
-    /// The best place in a zone for a copy, of those that may get it; on a node that is busy with fewer than so many.
+    /// The best eligible shard in a zone for a replica, on a node below the given limit of concurrent moves.
     pub fn site_in(
         &self,
         zone: usize,
@@ -455,7 +455,7 @@ impl<'a> Ledger<'a> {
         sites.min_by(Site::order).ok_or(obstacle)
     }
 
-    /// The best place for a copy in the place of this member of a group.
+    /// The best shard for this member's replacement.
     pub fn site(
         &self,
         group: &Group<'_>,
@@ -483,14 +483,14 @@ impl Zone<'_> {
     }
 }
 
-/// What it takes to lead a group. One member in three leads, so shares of leads are so much greater than those of
-/// copies. Room plays no part.
+/// The load of leading a group. One member in three leads, so leader fractions are three times replica fractions. Disk
+/// space is ignored.
 pub(super) fn lead_shares(burden: &Burden) -> Shares {
     let [copies, _, traffic] = burden.shares;
     [copies * COPIES as f64, 0.0, traffic * COPIES as f64]
 }
 
-/// What each node can carry: copies and requests by its shards, bytes by its space.
+/// Each node's capacity: for replicas and requests by shard count, for bytes by disk space.
 fn strength(nodes: &[NodeView]) -> Vec<Shares> {
     let of = |node: &NodeView| {
         let shards = node.shards.len().max(1) as f64;
@@ -508,7 +508,7 @@ fn strength(nodes: &[NodeView]) -> Vec<Shares> {
     strength
 }
 
-/// Copies, bytes and requests of these groups together.
+/// Total replicas, bytes and requests of these groups.
 fn counted(groups: &[GroupView]) -> Shares {
     let mut all = Shares::default();
     for group in groups {
@@ -519,7 +519,7 @@ fn counted(groups: &[GroupView]) -> Shares {
     all
 }
 
-/// Copies and bytes on all nodes together. Requests cannot be told apart by copies, so they count for nothing.
+/// Total replicas and bytes on all nodes. Requests cannot be attributed to replicas and are ignored.
 fn reported(nodes: &[NodeView]) -> Shares {
     let mut all = [0.0, 0.0, f64::INFINITY];
     for load in nodes.iter().flat_map(|node| &node.shards) {

@@ -1,15 +1,15 @@
-//! What groups lack, and how urgently.
+//! Determines each group's deficit and its urgency.
 
 use super::COPIES;
 use super::ledger::{Group, Ledger, Standing, Zone};
 use evenkeel_model::{MemberKind, NodeId};
 
-/// Why a member needs a successor; the most urgent reason first.
+/// Why a member must be replaced, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
-    /// Its node does not come back, or there is no time to wait for it.
+    /// Its node will not return, or there is no time to wait for it.
     Lost,
-    /// It is a log replica, and the copy that it stands in for does not come back, or not in time.
+    /// It is a log replica, and the replica it replaced will not return in time.
     LogOnly,
     /// Another member lives in the same zone.
     Crowded,
@@ -17,45 +17,45 @@ pub(super) enum Fault {
     Leaving,
 }
 
-/// What a group lacks.
+/// A group's deficit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lack {
-    /// Two more members beside the only one.
+    /// Two more members for a single-member group.
     Members,
-    /// A successor for the member with this index.
+    /// A replacement for the member with this index.
     Successor(usize, Fault),
 }
 
-/// A group that lacks something.
+/// A group with a deficit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Need {
-    /// Its copies and its members on nodes that work: the fewer, the more it is endangered.
+    /// Its storage replicas and members on working nodes. Fewer means higher risk.
     pub left: (usize, usize),
     /// What it lacks.
     pub lack: Lack,
 }
 
-/// Why a group does not get what it lacks.
+/// Why a group cannot be repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reason {
-    /// Most of its members do not work, so it cannot change them.
+    /// It has no working majority, so it cannot change its membership.
     NoMajority,
-    /// Its only copy is on this node, which does not work.
+    /// Its only replica is on this failed node.
     OnlyCopy(NodeId),
-    /// Its only copy is on this node, which is being drained, and there are too few zones for others.
+    /// Its only replica is on this draining node, and there are too few zones for more.
     Alone(NodeId),
-    /// A member lives on this node, which is not on record.
+    /// A member is on this unregistered node.
     Unknown(NodeId),
-    /// No node is up in this zone, given by its index, that could take the copy.
+    /// No eligible node is up in the zone with this index.
     NoNode(usize),
-    /// No node in this zone has room.
+    /// No node in this zone has headroom.
     NoRoom(usize),
-    /// Too few zones have a node that is up and has room.
+    /// Too few zones have a running node with headroom.
     NoZones,
 }
 
 impl Reason {
-    /// The reason for a person.
+    /// A human-readable description.
     pub fn words(self, zones: &[Zone<'_>]) -> String {
         match self {
             Reason::NoMajority => "a majority of its replicas is on nodes that are down".to_owned(),
@@ -74,10 +74,10 @@ impl Reason {
 }
 
 impl Ledger<'_> {
-    /// What a group lacks, if anything.
+    /// A group's deficit, if any.
     ///
     /// # Errors
-    /// Why it cannot be helped now, whatever other nodes can take.
+    /// Why it cannot be repaired now, regardless of other nodes' capacity.
     pub fn need(&self, group: &Group<'_>) -> Result<Option<Need>, Reason> {
         let seats = &group.view.seats;
         if seats.len() == 1 {
@@ -87,9 +87,9 @@ impl Ledger<'_> {
         let members = (0..seats.len()).filter(works).count();
         let is_copy = |at: &usize| works(at) && seats[*at].kind == MemberKind::Storage;
         let copies = (0..seats.len()).filter(is_copy).count();
-        // One that does not keep up is none.
+        // A lagging replica does not count.
         let copies = if group.view.needs_copy_soon { copies.min(1) } else { copies };
-        // Of two with the same fault, the leader goes last: before that, somebody else has to be able to lead.
+        // On a tie the leader is replaced last, because another member must first be able to lead.
         let leads = |at: usize| group.leader(self) == Some(at);
         let faults = (0..seats.len()).filter_map(|at| Some((self.fault(group, at, copies)?, leads(at), at)));
         match faults.min() {
@@ -113,7 +113,7 @@ impl Ledger<'_> {
         }
     }
 
-    /// Why a member needs a successor, if it does, in a group with so many copies that work.
+    /// Why a member must be replaced, if at all, in a group with `copies` working storage replicas.
     fn fault(&self, group: &Group<'_>, at: usize, copies: usize) -> Option<Fault> {
         let (node, view) = (&self.accounts[group.nodes[at]], group.view);
         let seat = view.seats[at];

@@ -1,4 +1,4 @@
-//! Gives groups the members that they lack, the most endangered groups first, and empties nodes that are drained.
+//! Plans replacements for missing members, groups most at risk first, and empties draining nodes.
 
 use super::Planner;
 use super::ledger::{Group, Obstacle, Site};
@@ -7,7 +7,7 @@ use super::view::Step;
 use evenkeel_model::{MemberKind, Place};
 
 impl Planner<'_> {
-    /// Plans what groups lack.
+    /// Plans repairs.
     pub(crate) fn repair(&mut self) {
         let view = self.view;
         let mut needs = Vec::new();
@@ -37,7 +37,7 @@ impl Planner<'_> {
         }
     }
 
-    /// A successor for a member; nothing if that has to wait for other steps.
+    /// Plans a member's replacement. `None` if it must wait for other steps.
     fn replace(&mut self, group: &Group<'_>, seat: usize, fault: Fault) -> Result<Option<Step>, Reason> {
         let Some(leader) = group.leader(&self.ledger) else { return Ok(None) };
         if leader == seat {
@@ -45,7 +45,7 @@ impl Planner<'_> {
         }
         let (lost, node) = (group.view.seats[seat], group.nodes[seat]);
         let is_log = lost.kind == MemberKind::Log;
-        // Nothing is lost if these take longer.
+        // These are not urgent.
         let is_move = matches!(fault, Fault::Crowded | Fault::Leaving);
         let busy_max = if is_move { self.limits.moves_at_once } else { self.limits.repairs_at_once };
         if is_move && self.ledger.accounts[node].busy >= busy_max {
@@ -53,11 +53,10 @@ impl Planner<'_> {
         }
         let burden = self.ledger.burden(group.view);
         let zone = self.ledger.accounts[node].zone;
-        // If there is no time to wait for a copy that may come back, it comes back early. It lacks only what was
-        // written since.
+        // If there is no time to wait for a returning replica, readmit it early. It lacks only recent writes.
         let back = self.ledger.returning(group.view, lost.place, zone).filter(|_| is_log);
-        // One that has not come back is not made on the same node again. If nothing else is left in the zone, the
-        // new one goes where the log replica is.
+        // A replica that did not return is not rebuilt on the same node. If the zone has no other option, the new one
+        // goes on the log replica's shard.
         let former = group.view.former.filter(|_| is_log).map(|former| former.node);
         let is_other = |place: Place| Some(place.node) != former;
         let choices: [&dyn Fn(Place) -> bool; 4] = [

@@ -1,53 +1,52 @@
-//! How evenly load is spread over nodes, and whether moving some of it makes that better.
+//! The load model: measures balance across nodes and whether a move improves it.
 //!
-//! Each kind of load is counted as a share of all there is in the cluster, and so is what a node can carry. A node's
-//! *level* in one kind is the first divided by the second: 1 on average. A move is worth making only if its nodes are
-//! still clearly uneven when it is half done. So every move brings the squares of all levels down, and moves come to an
-//! end instead of going round.
+//! Load and capacity are both fractions of the cluster total in each dimension. A node's *level* is load divided by
+//! capacity, 1 on average. A move is worthwhile only if its nodes are still clearly unbalanced halfway through. Every
+//! move thus reduces the sum of squared levels, so moves converge and never cycle.
 
-/// How many kinds of load there are: copies, their bytes, and requests.
+/// The load dimensions: replicas, bytes and requests.
 pub(super) const KINDS: usize = 3;
 
-/// The difference of two levels below which nodes count as even.
+/// Nodes whose levels differ by less than this are balanced.
 const UNEVEN: f64 = 0.1;
 
-/// Load of each kind, as shares of all there is.
+/// Load per dimension, as fractions of the total.
 pub(super) type Shares = [f64; KINDS];
 
-/// What each node can carry, and what it carries.
+/// The capacity and load of each node.
 pub(super) struct Scales {
     strength: Vec<Shares>,
     load: Vec<Shares>,
 }
 
 impl Scales {
-    /// Nodes of this strength, which must be above 0, that carry nothing yet.
+    /// Creates unloaded nodes with these capacities, which must be positive.
     pub fn new(strength: Vec<Shares>) -> Scales {
         Scales { load: vec![Shares::default(); strength.len()], strength }
     }
 
-    /// A node carries this too.
+    /// Adds load to a node.
     pub fn add(&mut self, node: usize, what: &Shares) {
         self.load[node].iter_mut().zip(what).for_each(|(load, share)| *load += share);
     }
 
-    /// A node carries this no more.
+    /// Removes load from a node.
     pub fn take(&mut self, node: usize, what: &Shares) {
         self.load[node].iter_mut().zip(what).for_each(|(load, share)| *load -= share);
     }
 
-    /// How much a node carries of one kind for its strength.
+    /// A node's load relative to its capacity in one dimension.
     pub fn level(&self, node: usize, kind: usize) -> f64 {
         self.load[node][kind] / self.strength[node][kind]
     }
 
-    /// What it costs to have a node carry this too: more, the more it carries already.
+    /// The cost of adding load to a node, which grows with its current load.
     pub fn cost(&self, node: usize, what: &Shares) -> f64 {
         let halfway = |kind: usize| self.level(node, kind) + what[kind] / 2.0 / self.strength[node][kind];
         (0..KINDS).map(|kind| what[kind] * halfway(kind)).sum()
     }
 
-    /// What is gained if one node carries this in the place of another; nothing if they are even enough.
+    /// The gain from moving load between nodes. `None` if they are balanced enough.
     pub fn gain(&self, from: usize, to: usize, what: &Shares) -> Option<f64> {
         let halfway = |kind: usize| self.level(from, kind) - what[kind] / 2.0 / self.strength[from][kind];
         let relief: f64 = (0..KINDS).map(|kind| what[kind] * halfway(kind)).sum();
@@ -56,10 +55,10 @@ impl Scales {
     }
 }
 
-/// A member that a node could give away, or a lead.
+/// A replica or leadership that could move off a node.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Offer {
-    /// What is gained by it.
+    /// The gain from the move.
     pub gain: f64,
     /// The group, by its index in the view.
     pub group: usize,
@@ -67,19 +66,19 @@ pub(super) struct Offer {
     pub seat: usize,
 }
 
-/// The best offers of each node.
+/// The best move candidates of each node.
 pub(super) struct Offers {
     of: Vec<Vec<Offer>>,
     most: usize,
 }
 
 impl Offers {
-    /// No offers yet. Of each node, only so many are kept.
+    /// Starts empty, and keeps up to `most` candidates per node.
     pub fn new(nodes: usize, most: u32) -> Offers {
         Offers { of: vec![Vec::new(); nodes], most: most as usize }
     }
 
-    /// Takes an offer of a node, if it is among its best.
+    /// Adds a candidate if it is among the node's best.
     pub fn add(&mut self, node: usize, offer: Offer) {
         let best = &mut self.of[node];
         let at = best.partition_point(|other| other.gain >= offer.gain);
@@ -89,8 +88,7 @@ impl Offers {
         }
     }
 
-    /// The best offer of every node, then the second best of every node, and so on; in each turn the greatest gain
-    /// first.
+    /// Every node's best candidate, then every node's second best, and so on. Each round is sorted by descending gain.
     pub fn in_turns(self) -> Vec<Offer> {
         let turns = self.of.into_iter().flat_map(|best| best.into_iter().enumerate());
         let mut offers: Vec<(usize, Offer)> = turns.collect();
@@ -105,7 +103,7 @@ impl Offers {
 mod tests {
     use super::*;
 
-    /// Two nodes of the same strength.
+    /// Two nodes of equal capacity.
     fn pair() -> Scales {
         Scales::new(vec![[0.5; KINDS]; 2])
     }

@@ -1,12 +1,12 @@
-//! Where a log replica goes that stands in for a lost member.
+//! Placement of the log replica that replaces a lost member.
 
 use evenkeel_model::{MemberKind, NodeId, NodeLife, PartitionId, Place, Seat, ShardId};
 use evenkeel_wire::message::{ClusterMap, NodeAddress};
 
-/// The shard for a log replica in the place of a lost member: on another node of its zone, so that no other zone gets a
-/// second member. Each partition has its own choice, so the groups of a lost node spread over all that are left.
+/// Picks a shard on another node in the lost member's zone, so that no other zone gets a second member. The choice
+/// varies by partition, which spreads a lost node's groups over the remaining nodes.
 ///
-/// Yields nothing if there is no such node, or if the group has a log replica already: then only a copy may follow.
+/// Returns `None` if there is no such node, or if the group already has a log replica and so needs a storage replica.
 pub fn stand_in(map: &ClusterMap, partition: PartitionId, lost: Seat, seats: &[Seat]) -> Option<Place> {
     let zone_of = |id: NodeId| {
         let node = map.nodes.iter().find(|node| node.address.id == id);
@@ -30,7 +30,7 @@ pub fn stand_in(map: &ClusterMap, partition: PartitionId, lost: Seat, seats: &[S
     Some(Place { node: node.id, shard: ShardId(shard as u16) })
 }
 
-/// A number that shows no pattern where ids do: members on one node often belong to every so many-th partition.
+/// Hashes the id, because the partition ids on one node often have a regular stride.
 fn scattered(partition: PartitionId) -> usize {
     (partition.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) as usize
 }
@@ -42,7 +42,7 @@ mod tests {
     use evenkeel_wire::message::MapNode;
     use std::collections::BTreeMap;
 
-    /// Nodes with these ids, zones and lives; each has two shards.
+    /// Nodes with these ids, zones and states, each with two shards.
     fn map(list: &[(u32, &str, NodeLife)]) -> ClusterMap {
         let node = |&(id, zone, life): &(u32, &str, NodeLife)| {
             let (zone, host) = (zone.to_owned(), "127.0.0.1".to_owned());

@@ -84,7 +84,7 @@ fn a_copy_that_was_lost_lately_is_waited_for_however_long_its_node_has_been_up()
     let mut world = six_nodes();
     world.turn(3, DOWN);
     world.stand_ins();
-    // It was silent for a moment only, so its row says nothing of that.
+    // It was only briefly unreachable, so its row does not show it.
     (world.view.nodes[2].life, world.view.nodes[2].since_ms) = (UP, 0);
     world.view.groups.iter_mut().for_each(|group| group.is_lost_lately = group.former.is_some());
     assert!(copying(&world.settle()).is_empty());
@@ -117,7 +117,7 @@ fn nothing_moves_to_a_node_that_waits_for_its_copies_whatever_others_report() {
     (world.view.nodes[2].life, world.view.nodes[2].since_ms) = (UP, 0);
     world.view.groups.iter_mut().for_each(|group| group.is_lost_lately = group.former.is_some());
     world.plan();
-    // The other node of the zone still holds copies that their groups do not count.
+    // The zone's other node still holds orphaned replicas.
     world.view.nodes[5].shards[0].partitions += 100;
     for is_partial in [false, true] {
         world.view.is_partial = is_partial;
@@ -143,7 +143,7 @@ fn a_copy_of_which_nobody_knows_more_is_waited_for_unless_its_zone_has_lost_a_no
     let mut world = six_nodes();
     world.turn(3, DOWN);
     world.stand_ins();
-    // Somebody else leads the catalogue now, and finds log replicas.
+    // A new catalogue leader takes over and finds log replicas.
     world.view.groups.iter_mut().for_each(|group| group.is_lost_lately = group.former.take().is_some());
     world.turn(3, NodeLife::Gone);
     assert!(!copying(&world.plan().steps).is_empty());
@@ -173,7 +173,7 @@ fn a_copy_that_waits_comes_back_if_its_log_replica_runs_out_of_room_and_none_is_
     let (before, lost) = (world.copies(), world.copies_on(3));
     world.turn(3, DOWN);
     world.stand_ins();
-    // It was silent for a moment only, and other copies do not keep up either.
+    // It was only briefly unreachable, and other replicas are lagging too.
     (world.view.nodes[2].life, world.view.nodes[2].since_ms) = (UP, 0);
     for group in world.view.groups.iter_mut().filter(|group| group.former.is_some()) {
         (group.is_lost_lately, group.needs_copy_soon) = (true, true);
@@ -329,7 +329,7 @@ fn a_drained_leader_asks_another_member_if_one_could_not_lead() {
     world.view.groups[0].unready = first;
     let second = asked(&mut world);
     assert!(first.is_some() && second.is_some() && first != second, "{first:?}, {second:?}");
-    // Nobody else is left.
+    // No other candidate is left.
     let other = seats.iter().find(|seat| Some(seat.member) == second).unwrap();
     world.turn(other.place.node.0, NodeLife::Suspect);
     assert_eq!(asked(&mut world), first);
@@ -459,7 +459,7 @@ fn two_members_that_have_come_into_one_zone_are_parted() {
     world.assert_whole();
 }
 
-/// What may happen to a random cluster. One node at a time is down, and no zone loses its last node for good.
+/// Applies a random event. At most one node is down at a time, and no zone permanently loses its last node.
 fn disturb(world: &mut World, random: &mut Random) {
     let count = world.view.nodes.len() as u64;
     let one = random.below(count) as u32 + 1;

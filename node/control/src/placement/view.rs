@@ -1,4 +1,4 @@
-//! What a plan is made from, and what it consists of.
+//! The input and output types of the planner.
 
 use crate::registry::reports::KnownNode;
 use evenkeel_model::{MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat};
@@ -9,37 +9,36 @@ pub use evenkeel_wire::message::ShardLoad;
 /// The cluster at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    /// Every node on record.
+    /// Every registered node.
     pub nodes: Vec<NodeView>,
     /// Every group, or some of them if there are too many for one plan.
     pub groups: Vec<GroupView>,
-    /// Whether groups are left out, first those that lack nothing. Then what nodes carry is taken from their reports.
-    /// These are a moment old, and count copies that are about to be dropped.
+    /// Whether groups are omitted, healthy ones first. Node loads then come from their reports, which are slightly
+    /// stale and include replicas about to be dropped.
     pub is_partial: bool,
-    /// Steps of earlier plans that have not ended. Without them, a node that is taking copies would seem to have room
-    /// for the same copies again.
+    /// Unfinished steps of earlier plans. Without them, a node's headroom would be allocated twice.
     pub under_way: Vec<Step>,
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
 
-/// A node, and what it carries.
+/// A node and its load.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeView {
-    /// Which one.
+    /// The node id.
     pub id: NodeId,
     /// Its availability zone.
     pub zone: String,
     /// Its shards by number, each as it reported last; the default for one that has not reported.
     pub shards: Vec<ShardLoad>,
-    /// Where it is in its life. One that works too slowly to be of use is shown as suspect: then it is given nothing.
+    /// Its state. A degraded node is shown as suspect, so it receives nothing.
     pub life: NodeLife,
     /// Since when, in milliseconds since the Unix epoch.
     pub since_ms: u64,
 }
 
 impl NodeView {
-    /// Whether it does not come back, or has been down for too long to be waited for.
+    /// Whether it is permanently gone, or has been down past the grace period.
     pub fn is_given_up(&self, now_ms: u64, replace_after_ms: u64) -> bool {
         match self.life {
             NodeLife::Down => now_ms.saturating_sub(self.since_ms) >= replace_after_ms,
@@ -50,53 +49,53 @@ impl NodeView {
 
 impl From<KnownNode> for NodeView {
     fn from(known: KnownNode) -> NodeView {
-        // One that was switched off early is not waited for.
+        // A node shut down before its drain finished gets no grace period.
         let life = if known.is_off() { NodeLife::Gone } else { known.life };
         let KnownNode { row, shards, .. } = known;
         NodeView { id: row.id, zone: row.zone, shards, life, since_ms: row.since_ms }
     }
 }
 
-/// A partition's group, and how much each of its copies weighs.
+/// A partition's group and the load of each replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupView {
     /// The partition.
     pub id: PartitionId,
-    /// Size of one copy.
+    /// Size of one replica.
     pub bytes: u64,
     /// The members.
     pub seats: Vec<Seat>,
     /// The member that leads, if one is known to.
     pub leader: Option<MemberId>,
-    /// A member that could not take the lead lately, because its core or its disk does not keep up.
+    /// A member with a recent failed leadership transfer, due to a slow core or disk.
     pub unready: Option<MemberId>,
-    /// Requests a second. An average over minutes keeps short peaks from moving anything.
+    /// Requests per second, averaged over minutes so that short peaks cause no moves.
     pub traffic: u64,
-    /// Whether its log replica runs out of room, because another member does not keep up. Then writes are held up.
+    /// Whether its log replica is running out of space because another member lags. Writes are then throttled.
     pub needs_copy_soon: bool,
     /// Whether its members must be left alone for now.
     pub is_busy: bool,
-    /// Where the copy is, or was, for which a log replica stands in. It may come back from there, unless the log replica
-    /// has taken its place. If nobody knows the place, any node of the zone that may come back is waited for. If none is
-    /// away, the copy was lost by a short silence, and is waited for if that was lately.
+    /// The address of the replica that a log replica replaced. It may return unless the log replica took its shard. If
+    /// the address is unknown, the planner waits for any node of the zone that may return. If none is down, the replica
+    /// was lost in a brief outage, and is awaited if that was recent.
     pub former: Option<Place>,
-    /// Whether that copy was lost so lately that it may come back however long its node has been up. A short silence
-    /// does not show in a node's life.
+    /// Whether that replica was lost so recently that it may return regardless of its node's uptime. A brief outage
+    /// does not change the node state.
     pub is_lost_lately: bool,
-    /// Whether it has been missing for so long that it is not waited for any more. Its node may come and go for ever.
+    /// Whether it has been missing too long to wait for. Its node may flap forever.
     pub is_overdue: bool,
 }
 
-/// What a plan must keep to.
+/// The limits of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PlacementLimits {
-    /// A node that has been down for so long is replaced. One that is back is given more to carry only after as long.
+    /// A node down for this long is replaced. A returned node receives more load only after the same time.
     pub replace_after_ms: u64,
-    /// Copies that one node takes in at a time because groups lack them.
+    /// Concurrent incoming repairs per node.
     pub repairs_at_once: u32,
-    /// Copies that one node takes in or gives away at a time although no group lacks one.
+    /// Concurrent non-repair moves per node, incoming or outgoing.
     pub moves_at_once: u32,
-    /// Groups whose leadership one node gives away or takes over in one plan.
+    /// Leadership transfers to or from one node per plan.
     pub leads_at_once: u32,
 }
 
@@ -111,28 +110,28 @@ impl Default for PlacementLimits {
     }
 }
 
-/// Something to be done with one group. No group has two steps in one plan.
+/// An operation on one group. A plan has at most one per group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A new member takes the seat of another, which does not lead.
+    /// A new member replaces a follower.
     Replace {
         /// The group.
         partition: PartitionId,
-        /// The member that goes.
+        /// The member to remove.
         lost: MemberId,
-        /// Where the new one will live.
+        /// The new member's address.
         to: Place,
-        /// What it will keep.
+        /// The new member's kind.
         kind: MemberKind,
     },
-    /// Two more members join the only one.
+    /// Two members join a single-member group.
     Grow {
         /// The group.
         partition: PartitionId,
-        /// Where they will live.
+        /// Their addresses.
         to: [Place; 2],
     },
-    /// Another member takes the lead.
+    /// A leadership transfer.
     Lead {
         /// The group.
         partition: PartitionId,
@@ -151,7 +150,7 @@ impl Step {
         }
     }
 
-    /// Where it makes copies.
+    /// The shards on which it creates storage replicas.
     pub fn copies_to(&self) -> &[Place] {
         match self {
             Step::Replace { kind: MemberKind::Log, .. } | Step::Lead { .. } => &[],
@@ -161,10 +160,10 @@ impl Step {
     }
 }
 
-/// Partitions that need something that cannot be done now.
+/// Partitions whose next step is blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// What stands in the way, in words for a person.
+    /// The human-readable reason.
     pub reason: String,
     /// How many partitions wait for this reason.
     pub partitions: u64,
@@ -183,12 +182,12 @@ impl fmt::Display for Waiting {
     }
 }
 
-/// What should be done now.
+/// The planner's output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The steps, those for the most endangered groups first. All of them may be carried out side by side.
+    /// The steps, groups most at risk first. All may run concurrently.
     pub steps: Vec<Step>,
-    /// What cannot be done, one entry for each reason.
+    /// Blocked partitions, one entry per reason.
     pub waiting: Vec<Waiting>,
 }
 

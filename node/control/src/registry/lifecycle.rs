@@ -1,4 +1,4 @@
-//! The lives of nodes: written down when they change, as shards report or fall silent, and as operators say.
+//! Node states: persisted on each change, driven by heartbeats, timeouts and operators.
 
 use super::NodeController;
 use crate::ControlError;
@@ -18,7 +18,7 @@ impl NodeController<'_> {
         self.take_report(report, None).await
     }
 
-    /// Takes in a report, which lacks the shard's health if it comes from an earlier version.
+    /// Handles a report, which lacks the shard's health if it comes from an earlier version.
     pub(crate) async fn take_report(
         self,
         report: &ShardReport,
@@ -33,9 +33,9 @@ impl NodeController<'_> {
         }
         let mut is_listed = true;
         for group in &report.changed {
-            // Halves of a partition are led before they have rows.
+            // Child partitions have leaders before they have rows.
             let is_awaited = self.control.splits.is_awaited(group.partition);
-            // Nothing has to follow if the partition is gone, or has another generation.
+            // No row needs updating if the partition is gone or has another generation.
             let listed = match self.catalogue.partition_row(group.partition).await? {
                 Some(row) => row.generation != group.generation || lists(&row, &group.seats),
                 None => !is_awaited,
@@ -54,7 +54,7 @@ impl NodeController<'_> {
         Ok(Heard { upto, map: is_new.then(|| ClusterMap::clone(&map)) })
     }
 
-    /// Whether this member has begun to hear reports in this reign.
+    /// Checks that this member accepts heartbeats in this term.
     ///
     /// # Errors
     /// It leads, but does not know the nodes yet.
@@ -65,7 +65,7 @@ impl NodeController<'_> {
         }
     }
 
-    /// Begins to hear reports, with the nodes that the catalogue knows.
+    /// Starts accepting heartbeats, with the nodes in the catalogue.
     pub(crate) fn begin_reports(self, reign: Reign, rows: Vec<NodeRow>) {
         self.reports.begin(reign, rows, self.runtime.now_ns());
         self.draw_map();
@@ -76,7 +76,7 @@ impl NodeController<'_> {
         });
     }
 
-    /// Writes down the lives that nodes enter, until this reign ends.
+    /// Persists node state changes until the term ends.
     async fn keep_lives(self, reign: Reign) {
         let (recording, counting) = (self.control.retry(), self.control.retry());
         while !self.control.is_closing() && self.catalogue.check(reign).is_ok() {
@@ -104,7 +104,7 @@ impl NodeController<'_> {
         }
     }
 
-    /// Writes down the lives that some nodes have entered.
+    /// Persists the state changes of these nodes.
     async fn note_lives(self, reign: Reign, nodes: &[NodeId]) -> Result<(), ControlError> {
         let next = |id: &NodeId| self.reports.next_life(*id, self.runtime.now_ns());
         if !nodes.iter().any(|id| next(id).is_some()) {
@@ -114,7 +114,7 @@ impl NodeController<'_> {
         self.catalogue.check(reign)?;
         for id in nodes {
             let known = self.reports.node(*id, self.runtime.now_ns());
-            // Others may have written it meanwhile.
+            // Another task may have written it meanwhile.
             let Some((life, KnownNode { row, silent_ns, .. })) = next(id).zip(known) else { continue };
             match life {
                 NodeLife::Down => {
@@ -127,7 +127,7 @@ impl NodeController<'_> {
         Ok(())
     }
 
-    /// Writes the row of a node, and tells shards of it.
+    /// Writes a node's row and publishes it to the shards.
     pub(super) async fn put_node(self, reign: Reign, row: NodeRow) -> Result<(), ControlError> {
         self.catalogue.put_node(reign, &row).await?;
         self.reports.note_node(row);
@@ -146,7 +146,7 @@ impl NodeController<'_> {
         let turn = self.catalogue.turn().await?;
         self.is_heard_in(turn.reign)?;
         if change == NodeChange::Remove {
-            // Nobody removes another node meanwhile, without which this one would be needed.
+            // The lock prevents a concurrent removal that would make this node necessary.
             self.check_removal(turn.reign, id).await?;
         }
         let known = self.reports.node(id, self.runtime.now_ns());
@@ -155,7 +155,7 @@ impl NodeController<'_> {
             NodeChange::Remove => NodeLife::Gone,
             _ if row.life == NodeLife::Gone => return Err(ControlError::Removed(id)),
             NodeChange::Drain => NodeLife::Draining,
-            // If it is not, a report or its silence says so soon.
+            // If it is not up, heartbeats will soon show that.
             NodeChange::KeepOn if row.life == NodeLife::Draining => NodeLife::Up,
             NodeChange::KeepOn => row.life,
         };
@@ -166,7 +166,7 @@ impl NodeController<'_> {
         self.put_node(turn.reign, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await
     }
 
-    /// Whether a node may be removed for good.
+    /// Checks whether a node may be permanently removed.
     async fn check_removal(self, reign: Reign, id: NodeId) -> Result<(), ControlError> {
         let known = self.reports.node(id, self.runtime.now_ns());
         let known = known.ok_or(ControlError::NodeNotFound(id))?;
@@ -175,7 +175,7 @@ impl NodeController<'_> {
         }
         self.control.health().until_reported().await;
         let copies = self.control.health().count_copies(reign).await?.on_node(id);
-        // One that was being drained is not said to be down.
+        // A draining node is never marked as down.
         let is_down = known.life == NodeLife::Down || known.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64;
         let reason = if copies.all > 0 && !is_down {
             format!(

@@ -1,8 +1,8 @@
-//! A shard whose log lost records may have forgotten members. Fresh ones take their place here.
+//! Replaces the replicas of a shard whose WAL lost records.
 //!
-//! The shard knows which of its copies lack something, but not which members it has lost altogether. So every member
-//! that the catalogue places there is checked and, if it is not whole, replaced on the spot, group by group. A
-//! partition with a single copy is left alone: nobody else has what it lacks.
+//! The shard knows which of its replicas are incomplete, but not which it has lost entirely. So every replica that the
+//! catalogue lists there is checked and, unless intact, replaced in place, group by group. A single-replica partition
+//! is skipped, because no other replica has its data.
 
 use crate::catalogue::Reign;
 use crate::control::controller;
@@ -15,24 +15,23 @@ use evenkeel_model::{Generation, PartitionId, Place, TableId};
 use std::cell::{RefCell, RefMut};
 use std::collections::{HashMap, HashSet};
 
-/// How far the repair of a shard's members has come, for one start of its node.
+/// Repair progress for a shard's replicas, in one incarnation of its node.
 #[derive(Clone, Copy)]
 pub(crate) struct Rejoining {
     reign: Reign,
     incarnation: u64,
-    /// Partitions with this id or a greater one came later than the loss, so the shard has forgotten none of them. Nothing
-    /// until that is known.
+    /// Partitions from this id on postdate the loss, so the shard cannot have lost them. `None` until known.
     fresh: Option<PartitionId>,
     is_done: bool,
 }
 
-/// What has become of a member.
+/// The outcome for one member.
 enum Found {
-    /// It is whole, or does not belong here.
+    /// It is intact, or does not belong here.
     Whole,
-    /// A new one has taken its place.
+    /// It was replaced.
     Replaced,
-    /// Nobody else has what it lacks.
+    /// No other replica has its missing data.
     Gone,
 }
 
@@ -57,7 +56,7 @@ impl<'a> RejoinController<'a> {
                 let known = control.rejoins().rejoining(at, reign, incarnation).and_then(|known| known.fresh);
                 let fresh = match known {
                     Some(fresh) => fresh,
-                    // If the catalogue has lost partitions, this also keeps their ids from being given again.
+                    // If the catalogue has lost partitions, this also prevents reuse of their ids.
                     None => PartitionId(control.catalogue.take_ids(reign, 1).await?),
                 };
                 if let Some(mut known) = control.rejoins().rejoining(at, reign, incarnation) {
@@ -73,21 +72,20 @@ impl<'a> RejoinController<'a> {
         Ok(false)
     }
 
-    /// The repair of a shard's members for this start of its node, if it has begun.
+    /// The shard's repair progress for this incarnation, if repair has started.
     fn rejoining(self, at: Place, reign: Reign, incarnation: u64) -> Option<RefMut<'a, Rejoining>> {
         let is_this = |known: &&mut Rejoining| (known.reign, known.incarnation) == (reign, incarnation);
         RefMut::filter_map(self.rejoining.borrow_mut(), |all| all.get_mut(&at).filter(is_this)).ok()
     }
 
-    /// Whether a shard refuses to make a founder of this partition because it may have forgotten it.
+    /// Whether a shard rejects an initial member of this partition because it may have lost an earlier one.
     pub(crate) fn may_be_forgotten(self, at: Place, id: PartitionId) -> bool {
         let rejoining = self.rejoining.borrow();
         let known = rejoining.get(&at).filter(|known| !known.is_done);
         known.and_then(|known| known.fresh).is_some_and(|fresh| id < fresh)
     }
 
-    /// Replaces the members on a shard that are not whole, but for those of `fresh` partitions and later ones; yields whether
-    /// there was one.
+    /// Replaces a shard's damaged or missing replicas of partitions below `fresh`. Returns whether there were any.
     async fn replace_lost(self, reign: Reign, at: Place, fresh: PartitionId) -> Result<bool, StepError> {
         let orphans: HashSet<PartitionId> =
             self.control.cleanup().orphans().await?.iter().map(|row| row.id).collect();
@@ -95,7 +93,7 @@ impl<'a> RejoinController<'a> {
         let unfinished = tables.iter().filter(|table| table.status == TableStatus::Creating);
         let unfinished: HashSet<TableId> = unfinished.map(|table| table.id).collect();
         let mut rows = self.catalogue.partitions().await?;
-        // Founders of later partitions are made once this is over.
+        // Initial members of later partitions are created after this finishes.
         let is_later = |row: &PartitionRow| fresh <= row.id && unfinished.contains(&row.table);
         rows.retain(|row| !(orphans.contains(&row.id) || is_later(row)));
         let (mut waits, mut replaced, mut gone) = (Ok(()), false, Vec::new());
@@ -106,7 +104,7 @@ impl<'a> RejoinController<'a> {
                 Ok(Found::Replaced) => replaced = true,
                 Ok(Found::Gone) => gone.push(row.id),
                 Err(error @ StepError::Catalogue(_)) => return Err(error),
-                // One group that waits holds up no other.
+                // One blocked group delays no other.
                 Err(error) => waits = Err(error),
             }
         }
@@ -122,7 +120,7 @@ impl<'a> RejoinController<'a> {
         Ok(replaced)
     }
 
-    /// Checks the member that a group should have on a shard, and replaces it if it is not whole.
+    /// Checks a group's replica on a shard, and replaces it unless it is intact.
     async fn replace_member(
         self,
         reign: Reign,
@@ -140,13 +138,13 @@ impl<'a> RejoinController<'a> {
         if row.replicas.len() == 1 {
             return Ok(Found::Gone);
         }
-        // A group that has begun with content and has grown has a leader, and its table may take hours.
+        // A restored group that has grown has a leader, and restoring its table may take hours.
         if unfinished.contains(&row.table) && row.generation != Generation::WITH_CONTENT {
             return Err(waiting(row, "its table is being created"));
         }
         let replaced = self.control.groups().replace(reign, row, lost, at).await;
         if replaced.is_err() && unfinished.contains(&row.table) && row.founders.len() > 1 {
-            // Its content was to be here and on another core, and nobody may ever lead the group.
+            // Its data was to be restored here and on one other core, so the group may never elect a leader.
             self.control.restores().begin_anew(&mut vec![row.id]).await?;
         }
         replaced.map(|()| Found::Replaced)

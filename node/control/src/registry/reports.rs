@@ -1,9 +1,9 @@
-//! What shards have reported to the control plane, and what follows for the lives of their nodes.
+//! Shard heartbeats, and the node states derived from them.
 //!
-//! A shard reports once a second. A node that is silent is [suspect](NodeLife::Suspect) after [`NODE_SUSPECT_AFTER`]
-//! and [down](NodeLife::Down) after [`NODE_DOWN_AFTER`]; it is as silent as that of its shards which was heard longest
-//! ago. Nothing of this is durable but the lives in the rows of nodes. A member that comes to lead the catalogue begins
-//! with these rows, and counts silence from then on.
+//! A shard reports once per second. Without heartbeats a node is [suspect](NodeLife::Suspect) after
+//! [`NODE_SUSPECT_AFTER`] and [down](NodeLife::Down) after [`NODE_DOWN_AFTER`], measured by its least recently seen
+//! shard. Only the states in the node rows are durable. A new catalogue leader starts from those rows and restarts the
+//! timeouts.
 //!
 //! This module does no IO, and time is an argument.
 
@@ -20,31 +20,31 @@ use std::rc::Rc;
 /// A node as the control plane knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownNode {
-    /// Its row, whose life does not show a short silence.
+    /// Its row, whose state does not reflect brief outages.
     pub row: NodeRow,
-    /// Where it is in its life at this moment.
+    /// Its current state.
     pub life: NodeLife,
-    /// How long it has been silent.
+    /// Time since its last heartbeat.
     pub silent_ns: u64,
-    /// What each of its shards holds and does, by number, as they reported last; zeros before the first report of one.
+    /// The last reported load of each shard, by number; zeros before the first report.
     pub shards: Vec<ShardLoad>,
 }
 
 impl KnownNode {
-    /// Whether it was switched off while it was being drained. Nobody writes down that such a node is down.
+    /// Whether it was shut down while draining. Such a node is never recorded as down.
     pub fn is_off(&self) -> bool {
         self.life == NodeLife::Draining && self.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64
     }
 }
 
-/// What the control plane has heard since its member of the catalogue leads.
+/// The heartbeats received in the current catalogue leader term.
 #[derive(Default)]
 pub struct Reports(RefCell<State>);
 
 #[derive(Default)]
 struct State {
     reign: Option<Reign>,
-    /// No silence counts from before this time.
+    /// Heartbeat timeouts start no earlier than this.
     since_ns: u64,
     nodes: BTreeMap<NodeId, NodeRow>,
     shards: HashMap<Place, Last>,
@@ -73,19 +73,19 @@ pub(crate) fn lists(row: &PartitionRow, seats: &[Seat]) -> bool {
 }
 
 impl Reports {
-    /// All nodes on record, by id.
+    /// All registered nodes, by id.
     pub fn nodes(&self, now_ns: u64) -> Vec<KnownNode> {
         let state = self.0.borrow();
         state.nodes.values().map(|row| state.known(row, now_ns)).collect()
     }
 
-    /// A node on record.
+    /// A registered node.
     pub fn node(&self, id: NodeId, now_ns: u64) -> Option<KnownNode> {
         let state = self.0.borrow();
         state.nodes.get(&id).map(|row| state.known(row, now_ns))
     }
 
-    /// A group as its leader described it last. Every group has its turn within a while.
+    /// The leader's last report on a group. Groups are reported in rotation.
     pub fn group(&self, id: PartitionId) -> Option<GroupReport> {
         self.0.borrow().groups.get(&id).cloned()
     }
@@ -95,7 +95,7 @@ impl Reports {
         self.0.borrow().changed.values().cloned().collect()
     }
 
-    /// Takes note of what cannot be done at the moment, and why, for whoever asks how the cluster is.
+    /// Records blocked work and its reasons, for the cluster status.
     pub fn explain(&self, waiting: Vec<String>) {
         self.0.borrow_mut().waiting = waiting;
     }
@@ -104,14 +104,14 @@ impl Reports {
         self.0.borrow().waiting.clone()
     }
 
-    /// A member has come to lead the catalogue, which has these nodes.
+    /// Starts a catalogue leader term with these nodes.
     pub(crate) fn begin(&self, reign: Reign, rows: Vec<NodeRow>, now_ns: u64) {
         let mut state = State { reign: Some(reign), since_ns: now_ns, ..State::default() };
         rows.into_iter().for_each(|row| state.note(row));
         *self.0.borrow_mut() = state;
     }
 
-    /// Whether these are the reports of this reign.
+    /// Whether these reports belong to this term.
     pub(super) fn are_of(&self, reign: Reign) -> bool {
         self.0.borrow().reign == Some(reign)
     }
@@ -121,7 +121,7 @@ impl Reports {
         self.0.borrow_mut().note(row);
     }
 
-    /// Takes in what a shard says.
+    /// Records a shard's heartbeat.
     pub(crate) fn hear(&self, report: &ShardReport, now_ns: u64) {
         let state = &mut *self.0.borrow_mut();
         state.shards.insert(report.place, Last { at_ns: now_ns, load: report.load });
@@ -134,7 +134,7 @@ impl Reports {
         }
     }
 
-    /// Takes note of whether the catalogue lists the members of a group.
+    /// Records whether the catalogue lists a group's current members.
     pub(crate) fn note_group(&self, group: &GroupReport, is_listed: bool) {
         let changed = &mut self.0.borrow_mut().changed;
         match is_listed {
@@ -143,7 +143,7 @@ impl Reports {
         }
     }
 
-    /// Another member of a group leads now. Its own report may come much later.
+    /// Records a group's new leader, whose own report may come much later.
     pub(crate) fn note_leader(&self, id: PartitionId, leader: MemberId) {
         let groups = &mut self.0.borrow_mut().groups;
         groups.get_mut(&id).into_iter().for_each(|group| group.leader = leader);
@@ -156,35 +156,35 @@ impl Reports {
         state.changed.retain(|&id, _| is_there(id));
     }
 
-    /// This process has stood still and heard nobody. That says nothing of the others, so silence counts from now on.
+    /// Restarts the heartbeat timeouts after this process has stalled, which says nothing about other nodes.
     pub(super) fn forgive(&self, now_ns: u64) {
         self.0.borrow_mut().since_ns = now_ns;
     }
 
-    /// The life that a node has entered, if its row has to say so.
+    /// A node's new state, if its row must be updated.
     pub(super) fn next_life(&self, id: NodeId, now_ns: u64) -> Option<NodeLife> {
         let state = self.0.borrow();
         state.nodes.get(&id).and_then(|row| state.next_life(row, now_ns))
     }
 
-    /// Whether every shard of a node has reported. The node need not be on record.
+    /// Whether every shard of a node has reported. The node need not be registered.
     pub(crate) fn is_heard(&self, id: NodeId, shards: u16) -> bool {
         self.0.borrow().is_heard(id, shards)
     }
 
-    /// Whether a node that has reported before is silent now.
+    /// Whether a node has stopped sending heartbeats.
     pub(crate) fn is_silent(&self, id: NodeId, now_ns: u64) -> bool {
         let state = self.0.borrow();
         let Some(row) = state.nodes.get(&id) else { return false };
         state.is_heard(id, row.shards) && state.silent_ns(row, now_ns) >= NODE_SUSPECT_AFTER.as_nanos() as u64
     }
 
-    /// What shards are told of the nodes.
+    /// The cluster map sent to shards.
     pub(crate) fn map(&self) -> Rc<ClusterMap> {
         self.0.borrow().map.clone()
     }
 
-    /// Draws the map anew, if something on it has changed.
+    /// Rebuilds the cluster map if it has changed.
     pub(super) fn draw_map(&self, catalogue: Vec<Place>, now_ns: u64) {
         let mut state = self.0.borrow_mut();
         let node = |row: &NodeRow| MapNode {
@@ -204,7 +204,7 @@ impl Reports {
 
 impl State {
     fn note(&mut self, row: NodeRow) {
-        // Nobody writes into the row of a node that it was replaced.
+        // A replaced node's own row does not record the replacement.
         if self.nodes.values().any(|heir| heir.replaces == Some(row.id)) {
             self.nodes.insert(row.id, NodeRow { life: NodeLife::Gone, ..row });
             return;

@@ -1,36 +1,36 @@
-//! Nodes that are up and yet lose members of groups, again and again.
+//! Detects flapping nodes: up, but repeatedly losing group members.
 //!
-//! Such a node answers, so nobody calls it down. But leaders find that its disk, its link or its process does not keep
-//! up, and have log replicas stand in for its members ([`log_replicas`](crate::agent::log_replicas)). Its copies are waited for, like
-//! those of a node that is down. If it goes on for too long, they are made elsewhere.
+//! Such a node responds, so it is never declared down. But leaders find its disk, link or process too slow and replace
+//! its members with log replicas ([`log_replicas`](crate::agent::log_replicas)). Its replicas get a grace period like
+//! those of a down node, and are rebuilt elsewhere if the flapping persists.
 //!
-//! Others stop for some seconds, too short to be called down, and lose their members each time. One or two such stops
-//! are restarts, and say nothing. A node that goes on stopping is given nothing new, but it keeps what it has.
+//! Other nodes pause for a few seconds, too briefly to be declared down, and lose their members each time. One or two
+//! pauses count as restarts. A node that keeps pausing receives no new replicas but keeps its existing ones.
 
 use evenkeel_model::{NodeId, NodeLife};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Losses that lie further apart than this have not come from the same moment of weakness.
+/// Losses further apart than this are separate episodes.
 const MOMENT_MS: u64 = 30_000;
-/// Nothing new is placed on a node for this long after it has lost members again. By then its copies are back.
+/// A node receives nothing for this long after a repeated loss. By then its replicas have rejoined.
 const REST_MS: u64 = 300_000;
-/// After this time without another loss, the node is as good as any.
+/// A node's history is cleared after this long without a loss.
 const FORGOTTEN_AFTER_MS: u64 = 600_000;
-/// A node that has lost members for this long is given up, even if one that is down would be given up earlier.
+/// A node flapping for this long is treated as lost. This minimum applies even if down nodes time out sooner.
 const GIVEN_UP_AFTER_MS: u64 = 300_000;
-/// No node is given up for fewer moments of weakness. Two may be restarts: for a change, and to undo it.
+/// Minimum episodes before a node is treated as lost. Two may be restarts: a change and its rollback.
 const MOMENTS_MIN: u32 = 3;
 
-/// When nodes lost members lately, by node.
+/// Recent member losses, by node.
 type Spells = BTreeMap<NodeId, Spell>;
 
-/// The nodes that lost members lately although they were not down.
+/// Nodes that recently lost members without being down.
 #[derive(Debug, Default)]
 pub(crate) struct Ailing {
     /// Those that were up all the time.
     weak: Spells,
-    /// Those that were silent for a moment.
+    /// Those that were briefly unreachable.
     stopped: Spells,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct Ailing {
 struct Spell {
     first_ms: u64,
     last_ms: u64,
-    /// In how many moments of weakness, and when the last of these began.
+    /// The number of episodes, and when the last began.
     moments: u32,
     moment_ms: u64,
 }
@@ -51,7 +51,7 @@ impl Ailing {
         note_in(&mut self.weak, node, now_ms);
     }
 
-    /// The same for a node that is silent, and not down yet.
+    /// The same for a node that is unreachable but not yet down.
     pub fn note_stop(&mut self, node: NodeId, now_ms: u64) {
         self.forget(now_ms);
         note_in(&mut self.stopped, node, now_ms);
@@ -61,7 +61,7 @@ impl Ailing {
         for spells in [&mut self.weak, &mut self.stopped] {
             spells.retain(|_, spell| now_ms.saturating_sub(spell.last_ms) < FORGOTTEN_AFTER_MS);
             for spell in spells.values_mut() {
-                // If the clock was set back, nothing is waited for until it gets there again.
+                // If the clock was set back, do not wait for it to catch up.
                 spell.first_ms = spell.first_ms.min(now_ms);
                 spell.last_ms = spell.last_ms.min(now_ms);
                 spell.moment_ms = spell.moment_ms.min(now_ms);
@@ -69,8 +69,8 @@ impl Ailing {
         }
     }
 
-    /// What the life of a node that is up comes to, and since when. One that has lost members once counts as up since
-    /// then, so that its copies are expected back.
+    /// The effective state of a node that is up, and its start time. After a single loss the node counts as up since
+    /// then, so that its replicas are expected back.
     pub fn life(
         &mut self,
         node: NodeId,

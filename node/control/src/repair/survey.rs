@@ -1,4 +1,4 @@
-//! The cluster as placement sees it: the rows of the catalogue, with what shards report of themselves and their groups.
+//! Builds the planner's cluster view from catalogue rows and shard reports.
 
 use super::RepairController;
 use crate::ControlError;
@@ -15,49 +15,49 @@ use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-/// What is remembered from one look at the cluster to the next.
+/// State kept between planning rounds.
 #[derive(Default)]
 pub(crate) struct Survey {
     ailing: RefCell<Ailing>,
-    /// The copies for which log replicas stand in.
+    /// The replicas that log replicas have replaced.
     formers: RefCell<HashMap<PartitionId, Former>>,
-    /// Members that could not take the lead of their groups, and when, in milliseconds since the Unix epoch.
+    /// Members with a failed leadership transfer, and its time in milliseconds since the Unix epoch.
     unready: RefCell<HashMap<PartitionId, (MemberId, u64)>>,
-    /// If not all groups can be looked at, those behind this one are next.
+    /// If a view cannot hold all groups, the next one continues after this id.
     turn: Cell<PartitionId>,
     rest: RefCell<Option<Rest>>,
 }
 
-/// What is left of the last look at a cluster without needs.
+/// The result of the last survey that found nothing to do.
 struct Rest {
     basis: Basis,
-    /// When the next look is due all the same.
+    /// When the next survey is due regardless.
     until_ns: u64,
-    /// The groups whose leaders had not reported. Each shard tells of a few a second, so that may take minutes.
+    /// Groups whose leaders had not reported. Each shard reports a few per second, so that may take minutes.
     unheard: Vec<PartitionId>,
 }
 
-/// A copy for which a log replica stands in.
+/// A replica that a log replica has replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Former {
-    /// Where it is, or was. A new leader of the catalogue does not know that.
+    /// Its address, which a new catalogue leader does not know.
     place: Option<Place>,
-    /// When its group was found to do without it, in milliseconds since the Unix epoch.
+    /// When its loss was detected, in milliseconds since the Unix epoch.
     lost_ms: u64,
 }
 
-/// How far the catalogue is applied, and the version of the map of nodes.
+/// The catalogue's applied slot and the cluster map version.
 type Basis = (Slot, u64);
 
 impl Survey {
-    /// Another reign begins. Of copies that were lost long ago, others may have seen some come back and go again.
+    /// Starts a new term. Replicas lost long ago may have returned and been lost again under other leaders.
     pub(crate) fn begin(&self, now_ms: u64) {
         let expected_ms = COPY_EXPECTED_FOR.as_millis() as u64;
         let is_recent = |former: &Former| now_ms.saturating_sub(former.lost_ms) < expected_ms;
         self.formers.borrow_mut().retain(|_, former| is_recent(former));
     }
 
-    /// Takes note of the new members of a group whose row lists others.
+    /// Records the new membership of a group whose row is outdated.
     pub(crate) fn note_members(
         &self,
         row: &PartitionRow,
@@ -70,7 +70,7 @@ impl Survey {
             formers.remove(&row.id);
             return;
         };
-        // The row may have missed a move too. A log replica stands in for a member of its own zone.
+        // The row may have missed a move too. A log replica replaces a member of its own zone.
         let zone = |seat: &Seat| node(seat.place.node).map(|node| node.zone);
         let lost = row.replicas.iter().find(|seat| !seats.contains(seat) && zone(seat) == zone(log));
         if let Some(lost) = lost.filter(|lost| lost.kind == MemberKind::Storage) {
@@ -83,21 +83,22 @@ impl Survey {
         }
     }
 
-    /// A step of a plan was not taken.
+    /// Records a failed placement step.
     pub(super) fn note_failure(&self, step: &Step, now_ms: u64) {
         if let Step::Lead { partition, member } = *step {
             self.unready.borrow_mut().insert(partition, (member, now_ms));
         }
     }
 
-    /// The copy for which a log replica of this group stands in, if there is one.
+    /// The replica that this group's log replica has replaced, if any.
     fn former(&self, row: &PartitionRow, now_ms: u64) -> Option<Former> {
         let has_log = row.replicas.iter().any(|seat| seat.kind == MemberKind::Log);
         let unknown = Former { place: None, lost_ms: now_ms };
         has_log.then(|| *self.formers.borrow_mut().entry(row.id).or_insert(unknown))
     }
 
-    /// Whether nothing has changed since the cluster lacked nothing. It is a change when the last leader is heard.
+    /// Whether nothing has changed since the cluster was last healthy. The last outstanding leader report counts as a
+    /// change.
     pub(super) fn is_at_rest(
         &self,
         basis: Basis,
@@ -116,15 +117,15 @@ impl Survey {
         goes_on
     }
 
-    /// The cluster lacks nothing, as far as is known of these groups.
+    /// Records that the cluster is healthy, as far as these groups show.
     pub(super) fn rest(&self, basis: Basis, now_ns: u64, groups: &[GroupView]) {
         let unheard = groups.iter().filter(|group| group.leader.is_none()).map(|group| group.id).collect();
         let until_ns = now_ns + HEAL_EVERY_AT_REST.as_nanos() as u64;
         self.rest.replace(Some(Rest { basis, until_ns, unheard }));
     }
 
-    /// Leaves out groups if there are too many for one plan. Those that may lack something stay; the others have their
-    /// turn, so that in the end each was looked at.
+    /// Limits the groups in one plan. Those with a possible deficit stay; the others rotate, so each is eventually
+    /// examined.
     fn choose(&self, groups: &mut Vec<GroupView>, most: usize, may_lack: impl Fn(&GroupView) -> bool) {
         if groups.len() <= most {
             return;
@@ -142,13 +143,13 @@ impl Survey {
 }
 
 impl RepairController<'_> {
-    /// All nodes on record, as they are now.
+    /// The current views of all registered nodes.
     pub(crate) fn node_views(self) -> Vec<NodeView> {
         let nodes = self.reports.nodes(self.runtime.now_ns());
         nodes.into_iter().map(|known| self.node_view(known)).collect()
     }
 
-    /// A node as placement sees it: one that keeps losing members is not as good as it says.
+    /// The planner's view of a node, downgraded if it is flapping.
     pub(crate) fn node_view(self, known: KnownNode) -> NodeView {
         let mut view = NodeView::from(known);
         if view.life == NodeLife::Up {
@@ -159,7 +160,7 @@ impl RepairController<'_> {
         view
     }
 
-    /// The cluster as it is now. Groups without a table are left out: they are being made, or removed.
+    /// The current cluster view. Omits groups without a table, which are being created or removed.
     pub(crate) async fn view(self) -> Result<View, ControlError> {
         let tables = self.catalogue.tables().await?;
         let mut tables: HashMap<TableId, TableStatus> =
@@ -178,7 +179,7 @@ impl RepairController<'_> {
             let status = tables.get(&row.table)?;
             let known = self.reports.group(row.id).filter(|known| known.generation == row.generation);
             let is_held = self.control.changes.is_busy(row.id) && !steps.contains(&row.id);
-            // One that has begun with content gets its other members before anybody relies on it.
+            // A restored partition gets its other members before it serves requests.
             let grows = *status == TableStatus::Creating && row.generation == Generation::WITH_CONTENT;
             let is_open = *status == TableStatus::Active || grows;
             let former = survey.former(&row, now_ms);

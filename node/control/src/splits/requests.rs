@@ -1,6 +1,6 @@
-//! Wishes of leaders to have their partitions split, and which of them are granted.
+//! Decides which split requests from partition leaders are granted.
 //!
-//! Nothing is kept of those that are not: whoever still wants a split says so again.
+//! Rejected requests are not stored: a leader that still wants a split requests it again.
 
 use super::SplitController;
 use crate::ControlError;
@@ -22,7 +22,7 @@ impl SplitController<'_> {
     pub(crate) fn hear_wishes(self, wishes: &ShardWishes) -> Result<(), ControlError> {
         let reign = self.catalogue.reign()?;
         self.control.registry().is_heard_in(reign)?;
-        // Shards have their turns: it may take reading the whole catalogue to decide on a wish.
+        // Handle one shard at a time: a decision may scan the entire catalogue.
         if self.control.is_closing() || self.splits.is_choosing.replace(true) {
             return Ok(());
         }
@@ -35,7 +35,7 @@ impl SplitController<'_> {
         Ok(())
     }
 
-    /// Begins with the splits that are possible and of use, the first wishes first.
+    /// Starts the splits that are possible and useful, in request order.
     async fn choose(self, reign: Reign, wishes: &[SplitWish]) -> Result<(), ControlError> {
         let tables = self.catalogue.tables().await?;
         for wish in wishes {
@@ -43,7 +43,7 @@ impl SplitController<'_> {
                 return Ok(());
             }
             let Some(row) = self.catalogue.partition_row(wish.partition).await? else { continue };
-            // That of the catalogue itself is not among them.
+            // The catalogue's own table is not among them.
             let Some(table) = tables.iter().find(|table| table.id == row.table) else { continue };
             if self.split_at(table, &row, wish).is_none() {
                 continue;
@@ -56,7 +56,7 @@ impl SplitController<'_> {
         Ok(())
     }
 
-    /// Writes down how a partition is to be split, unless that is impossible or of no use.
+    /// Persists a split plan, unless the split is impossible or useless.
     async fn plan_split(
         self,
         reign: Reign,
@@ -75,7 +75,7 @@ impl SplitController<'_> {
         };
         let Some(key) = self.split_at(&table, &row, wish) else { return Ok(None) };
         if !table.is_split {
-            // From now on the partitions of the table are looked for everywhere.
+            // From now on the table's partition ids are not consecutive.
             self.catalogue.put_table(reign, &TableRow { is_split: true, ..table }).await?;
         }
         let left = self.catalogue.take_ids(reign, 2).await?;
@@ -94,8 +94,8 @@ impl SplitController<'_> {
         Ok(rows.len() + planned < PARTITIONS_A_SHARD_MAX * shard_count(&self.control.repair().node_views()))
     }
 
-    /// Where a partition is split if it can be as it is wished, or nearly so. Its group would have to be healed first if it
-    /// lacks a copy, and the key might be the wrong one by then.
+    /// The split key, at or near the requested one, if the split is possible. An under-replicated group would need
+    /// repair first, and the key might be stale by then.
     fn split_at(self, table: &TableRow, row: &PartitionRow, wish: &SplitWish) -> Option<Vec<u8>> {
         let is_there =
             |seat: &Seat| seat.kind == MemberKind::Storage && !self.control.is_away(seat.place.node);
@@ -103,10 +103,10 @@ impl SplitController<'_> {
             && row.split.is_none()
             && row.unmade.is_empty()
             && row.replicas.iter().all(is_there)
-            // A leader of the catalogue that knows nothing of splits would forget this one.
+            // A catalogue leader without split support would lose this plan.
             && self.catalogue.partition().reads_splits();
         let key = split_key(&wish.key, !table.duties.local.is_empty());
-        // The right half's own rows have longer keys than its lower bound.
+        // The right child's system rows have longer keys than its lower bound.
         let is_possible = row.may_part_at(&key) && key.len() <= INDEX_KEY_BYTES_MAX;
         (may_split && is_possible).then_some(key)
     }

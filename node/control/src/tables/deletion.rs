@@ -1,14 +1,13 @@
-//! Removes the groups of deleted tables. A majority of each group's members is dropped before the table is gone, the
-//! others when their nodes are back.
+//! Drops the groups of deleted tables. A majority of each group is dropped before the table disappears, and the rest
+//! when their nodes return.
 //!
-//! Nobody else makes or changes members of a group meanwhile: what is being done to complete or heal it ends first.
+//! No other task creates or changes members meanwhile: creation and repair of the group stop first.
 //!
-//! Without a majority nobody leads such a group, so what is left of it answers nobody. Its row stays in the catalogue,
-//! without a table, until the last member is dropped. So members that are away are not forgotten. Those on a node that
-//! is given up are not waited for: if it comes back all the same, it drops them by itself
-//! ([`orphans`](crate::agent::orphans)).
+//! Without a majority the group has no leader, so its remaining replicas serve nothing. Its row stays in the catalogue,
+//! without a table, until the last replica is dropped, so unreachable replicas are not leaked. Replicas on a lost node
+//! are not awaited: if the node does return, it drops them itself ([`orphans`](crate::agent::orphans)).
 //!
-//! Of a partition that is being split, the halves go as well. They have no rows yet, but the row of the whole names them.
+//! The children of a splitting partition are dropped too. They have no rows yet, but the parent's row lists them.
 
 use crate::background::Chore;
 use crate::catalogue::Reign;
@@ -25,12 +24,12 @@ use evenkeel_model::{MemberId, NodeId, NodeLife, PartitionId, TableId};
 use std::collections::HashSet;
 use std::rc::Rc;
 
-/// How far groups have been dropped.
+/// Progress of dropping groups.
 #[derive(Default)]
 struct Dropped {
-    /// The groups of which nothing is left.
+    /// The fully dropped groups.
     whole: Vec<PartitionId>,
-    /// Why something is left of another group.
+    /// Why some other group is not fully dropped.
     left: Option<StepError>,
     /// Whether a group has not lost its majority yet.
     is_alive: bool,
@@ -44,7 +43,7 @@ controller! {
 impl CleanupController<'_> {
     /// Drops the groups of a table, and then the table. Fails as long as a group has not lost its majority.
     pub(super) async fn remove_table(self, reign: Reign, table: &TableRow) -> Result<(), StepError> {
-        // Reads the rows again: a node may have taken another's place since the deletion began.
+        // Reread the rows: a node may have been replaced since the deletion began.
         let rows = self.catalogue.partitions_of(table).await?;
         let (rows, _holds) = self.seize(reign, rows).await?;
         let dropped = self.drop_groups(reign, rows).await?;
@@ -100,8 +99,8 @@ impl CleanupController<'_> {
         last
     }
 
-    /// The partitions whose tables are gone. Takes the turn to change the catalogue, because a table that is being made
-    /// has partition rows before it has a row of its own.
+    /// The partitions whose tables are gone. Takes the catalogue lock, because a table being created has partition rows
+    /// before its own row.
     pub(crate) async fn orphans(self) -> Result<Vec<PartitionRow>, ControlError> {
         let _turn = self.catalogue.turn().await?;
         let mut known: HashSet<TableId> =
@@ -112,15 +111,15 @@ impl CleanupController<'_> {
         Ok(partitions)
     }
 
-    /// Nodes that never come back: their disks are gone, with all they held.
+    /// Nodes that are permanently gone, with all their data.
     pub(super) async fn gone(self) -> Result<HashSet<NodeId>, ControlError> {
         let rows = self.catalogue.nodes().await?;
         let removed = rows.iter().filter(|row| row.life == NodeLife::Gone).map(|row| row.id);
         Ok(rows.iter().filter_map(|row| row.replaces).chain(removed).collect())
     }
 
-    /// Has nobody else change the members of groups, until what is returned with their rows is dropped. The rows list
-    /// the present members, as far as these are known.
+    /// Locks groups against membership changes until the returned guards are dropped. The returned rows list the latest
+    /// known members.
     async fn seize(
         self,
         reign: Reign,
@@ -134,7 +133,7 @@ impl CleanupController<'_> {
                 return Err(waiting(row, "its membership is changing"));
             };
             holds.push(hold);
-            // A member that is dropped now must not be made again.
+            // A replica dropped now must not be recreated.
             let unmade = std::mem::take(&mut row.unmade);
             if !unmade.is_empty() {
                 self.control.groups().strike_unmade(reign, row.id, &unmade).await?;
@@ -148,12 +147,12 @@ impl CleanupController<'_> {
         Ok((rows, holds))
     }
 
-    /// Whether a node's copies are made on others, because it never comes back or has been down for too long.
+    /// Whether a node's replicas are rebuilt elsewhere, because it is permanently gone or has been down too long.
     pub(crate) fn is_given_up(self, node: &NodeView) -> bool {
         node.is_given_up(self.control.now_ms(), (self.control.replace_after)().as_millis() as u64)
     }
 
-    /// All nodes that are given up.
+    /// All nodes treated as lost.
     pub(crate) fn given_up(self) -> HashSet<NodeId> {
         self.control
             .repair()
@@ -180,7 +179,7 @@ impl CleanupController<'_> {
             // Members that the row did not list are not dropped yet.
             let has_others = left.iter().any(|(_, error)| matches!(error, StepError::Waiting(_)));
             let is_alive = has_others || left.len() * 2 >= row.replicas.len();
-            // A majority could come back and go on, so it is waited for wherever it is.
+            // A majority could return and resume, so wait for it even on lost nodes.
             let is_awaited = |member: MemberId| {
                 let mut seats = row.replicas.iter();
                 is_alive || !seats.any(|seat| seat.member == member && given_up.contains(&seat.place.node))

@@ -1,6 +1,6 @@
-//! Tables with indexes, a stream or expiry: what is asked for becomes their rows, by which their partitions act.
+//! Table features (indexes, streams and TTL): turns requests into the table rows that partitions act on.
 //!
-//! Whether a wish is possible is said in DynamoDB's words where it has some.
+//! Validation errors use DynamoDB's wording where it exists.
 
 use super::TableController;
 use crate::ControlError;
@@ -20,7 +20,7 @@ use evenkeel_wire::message::{
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The throughput of global indexes, by their names, as far as it was named: nothing for on demand.
+/// The requested throughput of global indexes by name; `None` for on-demand.
 pub(crate) type Throughputs = BTreeMap<String, Option<Throughput>>;
 
 impl TableController<'_> {
@@ -61,8 +61,8 @@ impl TableController<'_> {
         Ok(encode_item(&table.to_attributes()))
     }
 
-    /// Waits until all members of the catalogue can read what tables have to do: another one that leads would forget it.
-    /// One that is away is soon replaced.
+    /// Waits until all catalogue replicas support table features, which an older leader would lose. An unreachable
+    /// replica is soon replaced.
     pub(crate) async fn until_duties_are_read(self, patience: Duration) -> Result<(), ControlError> {
         let began_ns = self.runtime.now_ns();
         while !self.catalogue.partition().reads_duties() {
@@ -77,7 +77,7 @@ impl TableController<'_> {
         Ok(())
     }
 
-    /// Changes the row of a table as far as its duties go. Yields the rows of indexes that change with it.
+    /// Updates the features in a table's row. Returns the index rows that change with it.
     pub(super) async fn change_duties(
         self,
         reign: Reign,
@@ -115,11 +115,11 @@ pub(crate) fn malformed(error: RowError) -> ControlError {
     ControlError::Invalid(format!("cannot decode the table's index, stream and TTL settings: {error}"))
 }
 
-/// The duties with which a table begins.
+/// The initial features of a table.
 fn first_duties(asked: Duties, now_ms: u64) -> Duties {
     let Duties { mut local, global, stream, expiry, .. } = asked;
     for (at, index) in local.iter_mut().enumerate() {
-        // There are far fewer, or the table is refused.
+        // There are far fewer, or the table is rejected.
         index.id = u8::try_from(at + 1).unwrap_or(u8::MAX);
     }
     let global: Vec<_> = global.into_iter().map(|index| first_index(index, now_ms)).collect();
@@ -129,8 +129,8 @@ fn first_duties(asked: Duties, now_ms: u64) -> Duties {
     Duties { version, local, global, stream, expiry, ..Duties::default() }
 }
 
-/// The duties with which a table begins that has content. Its local indexes are part of that, under their numbers; global
-/// ones are filled anew.
+/// The initial features of a restored table. Local indexes are part of its data and keep their ids; global indexes are
+/// backfilled.
 pub(crate) fn restored_duties(asked: Duties, now_ms: u64) -> Duties {
     let Duties { local, global, .. } = asked;
     let global: Vec<_> = global
@@ -141,12 +141,12 @@ pub(crate) fn restored_duties(asked: Duties, now_ms: u64) -> Duties {
     Duties { version, local, global, ..Duties::default() }
 }
 
-/// A global index that is to be made. It has no hidden table yet.
+/// A new global index, without a hidden table yet.
 fn first_index(asked: GlobalIndex, now_ms: u64) -> GlobalIndex {
     GlobalIndex { table: TableId::default(), status: IndexStatus::Creating, made_ms: now_ms, ..asked }
 }
 
-/// The throughput that was named for the indexes of a table.
+/// The requested throughput of a table's indexes.
 fn throughputs(billings: &ArchivedBillings, table: &TableRow) -> Result<Throughputs, ControlError> {
     let throughputs: Throughputs =
         billings.iter().map(|named| (named.0.as_str().to_owned(), throughput(&named.1))).collect();
@@ -168,7 +168,7 @@ fn change_stream(
             invalid(format!("Table already has an enabled stream: TableName: {}", table.name))
         }
         (ArchivedStreamChange::On(view), None) => {
-            // The next version of the row is its first one.
+            // The stream starts with the row's next version.
             *stream = Some(Stream { view: view.into(), since: 0, made_ms: now_ms, is_on: true });
             Ok(())
         }
@@ -200,7 +200,7 @@ fn change_expiry(table: &mut TableRow, change: &ArchivedExpiryChange) -> Result<
     Ok(())
 }
 
-/// One index is made or deleted at a time. One that is being filled may be deleted.
+/// Only one index is created or deleted at a time. An index may be deleted during its backfill.
 fn change_indexes(
     table: &mut TableRow,
     change: &ArchivedIndexChange,

@@ -1,15 +1,15 @@
-//! Global indexes: hidden tables, made and deleted with their table or beside it.
+//! Global indexes: hidden tables, created and deleted with their base table or separately.
 //!
-//! An index that is added to a table comes step by step. Each step begins when all partitions know the one before:
+//! An index is added in steps. Each starts once all partitions have acknowledged the previous one:
 //!
-//! | status | what is done | what ends it |
+//! | status | action | ends when |
 //! |---|---|---|
-//! | CREATING | the hidden table is made | it is open |
-//! | BACKFILLING | partitions send it each change, and all items that are there | each of them has sent all of these |
+//! | CREATING | the hidden table is created | it is active |
+//! | BACKFILLING | partitions send every change and all existing items | each has sent all its items |
 //! | ACTIVE | | |
-//! | DELETING | partitions send it nothing more, then the hidden table is deleted | it is gone |
+//! | DELETING | partitions stop sending, then the hidden table is deleted | it is gone |
 //!
-//! Whoever leads the catalogue goes on with the step that the table's row shows.
+//! A new catalogue leader resumes at the step in the table's row.
 
 use crate::DropGuard;
 use crate::catalogue::Reign;
@@ -30,24 +30,24 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What has to be done before an index comes to its next step.
+/// The action required before an index can advance.
 enum Need {
-    /// All partitions have to know what the table's row says.
+    /// All partitions must acknowledge the table's row.
     Tell,
-    /// A hidden table has to be made or deleted.
+    /// A hidden table must be created or deleted.
     Finish(String),
-    /// Partitions have to send it their items.
+    /// Partitions must finish the backfill.
     Fill,
 }
 
-/// How far an index is filled.
+/// The backfill progress of an index.
 #[derive(Default)]
 struct Filling {
     /// The hidden table.
     index: TableId,
-    /// Partitions that have sent all that was there before the index.
+    /// Partitions that have finished their backfill.
     done: BTreeSet<PartitionId>,
-    /// Those that have to be asked.
+    /// Partitions still to be polled.
     left: Vec<PartitionRow>,
     pause: Duration,
 }
@@ -73,7 +73,7 @@ impl IndexController<'_> {
         Ok(rows)
     }
 
-    /// Has the indexes of a table paid for as `throughputs` say, and like the table; yields the rows that change.
+    /// Applies `throughputs` and the table's billing mode to its indexes. Returns the changed rows.
     pub(super) async fn pay_for_indexes(
         self,
         table: &TableRow,
@@ -94,8 +94,7 @@ impl IndexController<'_> {
         Ok(changed)
     }
 
-    /// Lays out the hidden tables of a table's new indexes; yields their rows, which the caller writes with that of the
-    /// table.
+    /// Places the hidden tables of new indexes. Returns their rows, which the caller writes with the base table's.
     pub(super) async fn lay_out_indexes(
         self,
         reign: Reign,
@@ -110,7 +109,7 @@ impl IndexController<'_> {
             }
             let row = hidden_table(table, index, throughputs);
             if let Some(former) = self.catalogue.table(&row.name).await? {
-                // A table that is gone has left it behind.
+                // It is left over from a deleted table.
                 return Err(ControlError::InUse { name: former.name, status: former.status });
             }
             let (row, _) = self.control.tables().lay_out(reign, row).await?;
@@ -120,7 +119,7 @@ impl IndexController<'_> {
         Ok(rows)
     }
 
-    /// Makes or deletes a hidden table as its row says.
+    /// Creates or deletes a hidden table according to its row.
     pub(super) async fn finish_index(self, reign: Reign, name: String) -> Result<(), StepError> {
         let is_begun = |row: &TableRow| row.status != TableStatus::Active;
         while let Some(row) = self.catalogue.table(&name).await?.filter(is_begun) {
@@ -134,7 +133,7 @@ impl IndexController<'_> {
         Ok(())
     }
 
-    /// Has the indexes of a table come to their last step. One task does so for each table.
+    /// Drives a table's indexes to their final status. One task per table.
     pub(crate) fn see_to_indexes_in_background(self, reign: Reign, table: &TableRow) {
         let id = table.id;
         if !self.indexing.borrow_mut().insert((reign, id)) {
@@ -163,8 +162,8 @@ impl IndexController<'_> {
         Ok(())
     }
 
-    /// Writes down the next step of an index, if it has come that far. Yields what has to be done next; nothing if all
-    /// indexes are at their last step. That is found out in the turn in which others would begin something.
+    /// Persists an index's next status if it is ready. Returns the next action, or `None` if all indexes are final.
+    /// Decides under the table lock, so no new change is missed.
     async fn next_need(
         self,
         reign: Reign,
@@ -210,8 +209,8 @@ impl IndexController<'_> {
         Ok(Some(Need::Tell))
     }
 
-    /// Whether all present partitions of a table have sent an index what they had. The caller has the table's turn, so
-    /// there are no others.
+    /// Whether all current partitions have backfilled an index. The caller holds the table lock, so the set cannot
+    /// change.
     async fn is_filled(
         self,
         table: &TableRow,
@@ -228,7 +227,7 @@ impl IndexController<'_> {
         Ok(filling.left.is_empty())
     }
 
-    /// Asks some partitions whether they have sent an index all their items, and pauses if one has not.
+    /// Polls some partitions for backfill completion, and sleeps if one is unfinished.
     async fn ask_for_items(self, filling: &mut Filling) -> Result<(), StepError> {
         let first = filling.left.len().saturating_sub(GROUPS_AT_ONCE);
         let asked = filling.left.split_off(first);
@@ -241,7 +240,7 @@ impl IndexController<'_> {
                     filling.done.insert(row.id);
                 }
                 Ok(false) => filling.left.push(row),
-                // It may have been split: the catalogue says what is there in its place.
+                // It may have split; the catalogue lists its children.
                 Err(error) => {
                     tracing::debug!(%error, "a partition has not reported its index backfill progress")
                 }
@@ -269,17 +268,17 @@ impl IndexController<'_> {
     }
 }
 
-/// Whether a global index of a table is being made, filled or deleted. There is one at a time, unless the table is new.
+/// Whether a global index is being created, backfilled or deleted. Only a new table has several at once.
 pub(crate) fn has_index_under_way(table: &TableRow) -> bool {
     table.duties.global.iter().any(|index| index.status != IndexStatus::Active)
 }
 
-/// The table to which a hidden one belongs; other names stay as they are.
+/// The base table name of a hidden table. Other names are unchanged.
 pub(crate) fn table_of(name: &str) -> &str {
     name.split_once(':').map_or(name, |(table, _)| table)
 }
 
-/// The throughput of an index that has had `now`: on demand if its table is, and otherwise like it if nothing was named.
+/// The new throughput of an index that has `now`: on-demand if its table is, otherwise defaulting to the table's.
 fn throughput_of(
     table: &TableRow,
     index: &GlobalIndex,
@@ -290,8 +289,8 @@ fn throughput_of(
     table.throughput.map(|own| named.or(now).unwrap_or(own))
 }
 
-/// The row of an index's hidden table, which is to be made. Its items are found by the whole key of the index, of which a
-/// table's schema has the first attributes.
+/// The row of a new index's hidden table. Its items are keyed by the full index key, of which the schema holds only the
+/// first attributes.
 fn hidden_table(table: &TableRow, index: &GlobalIndex, throughputs: &Throughputs) -> TableRow {
     let name = index_table(&table.name, &index.name);
     let partition = index.key.partition.first().expect("an index has a partition key").clone();

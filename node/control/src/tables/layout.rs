@@ -1,5 +1,5 @@
-//! New tables are laid out on the nodes that are there. If a group loses its majority before the table is made, nobody
-//! can lead it and have its members replaced. Then the table is laid out again.
+//! Places new tables on the available nodes. A group that loses its majority during table creation cannot elect a
+//! leader to replace members, so the table is then placed again.
 
 use super::TableController;
 use crate::catalogue::Reign;
@@ -14,8 +14,8 @@ use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus};
 use evenkeel_model::{MemberId, NodeLife, TableId};
 
 impl TableController<'_> {
-    /// Gives a table that is to be made an id that was never used, and writes the rows of its partitions. The caller writes
-    /// that of the table next, and does both within [`Self::or_sweep`].
+    /// Allocates a fresh id for a new table and writes its partition rows. The caller then writes the table row, and
+    /// does both within [`Self::or_sweep`].
     pub(super) async fn lay_out(
         self,
         reign: Reign,
@@ -31,8 +31,7 @@ impl TableController<'_> {
         Ok((table, partitions))
     }
 
-    /// Does some of the writes by which tables are laid out. If they fail, rows of partitions may be there without that of
-    /// their table, and are swept.
+    /// Runs placement writes. On failure, garbage-collects any partition rows left without a table row.
     pub(super) async fn or_sweep<T>(
         self,
         reign: Reign,
@@ -41,8 +40,8 @@ impl TableController<'_> {
         writes.await.inspect_err(|_| self.control.cleanup().sweep_in_background(reign))
     }
 
-    /// Lays a table out again that is still being made, so nobody has written to it. Its former partitions then have no
-    /// table, and are swept. Yields nothing if the table is another one by now.
+    /// Places a table again while it is being created and so has no data. Its old partitions are garbage-collected.
+    /// Returns `None` if the table has since been replaced.
     pub(super) async fn lay_out_again(
         self,
         reign: Reign,
@@ -55,7 +54,7 @@ impl TableController<'_> {
             let (again, partitions) = self.lay_out(reign, now).await?;
             let mut rows = vec![again.clone()];
             if again.duties.role == Role::Index {
-                // Its table names it by its id.
+                // The base table refers to it by id.
                 let indexed = self.catalogue.table(table_of(&again.name)).await?;
                 rows.extend(indexed.map(|indexed| with_other_id(indexed, table.id, again.id)));
             }
@@ -69,10 +68,10 @@ impl TableController<'_> {
         Ok(Some((again, partitions)))
     }
 
-    /// Whether a new group will never have a majority, given why these members of it were not made. One is lost if its
-    /// node is gone for good, or is given up for another one of its zone. So is one that its shard refuses, because it may
-    /// have forgotten it: the shard is whole again only when the table is made, or laid out under numbers that it cannot
-    /// have forgotten. Beside one of these, a node that is away is not waited for: it may never come back.
+    /// Whether a new group can never have a majority, given the errors of its uncreated members. A member is lost if
+    /// its node is permanently gone or abandoned for another in its zone. It is also lost if its shard rejects it as
+    /// possibly forgotten: that shard recovers only once the table is created, or placed under ids it cannot have seen.
+    /// With one member lost, an unreachable node is not awaited, since it may never return.
     pub(crate) async fn is_lost(
         self,
         row: &PartitionRow,
@@ -107,7 +106,7 @@ impl TableController<'_> {
     }
 }
 
-/// The row of a table, one of whose indexes has got another hidden table.
+/// Points one of a table's indexes at a different hidden table.
 fn with_other_id(mut table: TableRow, former: TableId, id: TableId) -> TableRow {
     let index = table.duties.global.iter_mut().find(|index| index.table == former);
     index.into_iter().for_each(|index| index.table = id);

@@ -1,4 +1,4 @@
-//! The ledger of transactions: a hidden table, made when the first transaction needs it.
+//! The transaction ledger: a hidden table, created on first use.
 
 use super::TableController;
 use crate::ControlError;
@@ -20,7 +20,7 @@ impl TableController<'_> {
         if !matches!(made, Err(ControlError::Exists(_) | ControlError::InUse { .. })) {
             return made;
         }
-        // Another transaction was the first one.
+        // Another transaction created it first.
         let row = self.catalogue.table(LEDGER).await?;
         let row = row.ok_or_else(|| ControlError::NotFound(LEDGER.to_owned()))?;
         Ok(encode_item(&row.to_attributes()))

@@ -1,8 +1,8 @@
-//! Tells partitions the settings of their tables, and what they have to do besides keeping items.
+//! Propagates table settings and features to partitions.
 //!
-//! A table's row says what is set. Each group takes that from its own log, so the leaders of all groups are told, again
-//! and again until each group has chosen it. Then a row of the catalogue says so, and the next control plane need not
-//! ask. Telling a group what it knows already changes nothing.
+//! The table row holds the desired settings. Each group applies them through its own log, so they are resent to every
+//! leader until chosen. A catalogue row then records the acknowledgement, so the next catalogue leader need not resend.
+//! Resending is idempotent.
 
 use super::TableController;
 use crate::catalogue::Reign;
@@ -17,10 +17,10 @@ use evenkeel_wire::message::{RenewDuties, RenewSettings};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// What the partitions of a table are told.
+/// The update sent to a table's partitions.
 struct News {
     settings: PartitionSettings,
-    /// The row of a table with duties, as [`RenewDuties`] has it.
+    /// The row of a table with features, as in [`RenewDuties`].
     row: Option<Vec<u8>>,
 }
 
@@ -32,7 +32,7 @@ impl From<&TableRow> for News {
 }
 
 impl TableController<'_> {
-    /// Tells the partitions of a table what its row says by then. What it yields tells when all of them know it.
+    /// Sends a table's latest row to its partitions. The returned future resolves once all have acknowledged.
     pub(super) fn tell_settings_in_background(self, reign: Reign, table: &TableRow) -> Finished {
         let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
         self.control.in_background(reign, format!("settings of table {name}"), move |control| {
@@ -41,7 +41,7 @@ impl TableController<'_> {
         })
     }
 
-    /// Tells all partitions that may not know the settings of their tables.
+    /// Updates all partitions that may have outdated settings.
     pub(crate) fn tell_all_settings_in_background(self, reign: Reign) {
         let what = "sending table settings to partitions".to_owned();
         self.control.in_background(reign, what, move |control| async move {
@@ -52,7 +52,7 @@ impl TableController<'_> {
     async fn tell_all_settings(self, reign: Reign) -> Result<(), StepError> {
         let told = self.catalogue.told().await?;
         let mut told: BTreeMap<TableId, u64> = told.into_iter().map(|row| (row.table, row.version)).collect();
-        // In a cluster with single copies a partition may have gone on without its last entries.
+        // In a single-replica cluster, a partition may have resumed without its last entries.
         let may_forget = self.catalogue.partition().redirect().members.places.len() == 1;
         let mut tables = self.catalogue.tables().await?;
         tables.retain(|table| {
@@ -65,14 +65,14 @@ impl TableController<'_> {
         forgotten.into_iter().collect::<Result<(), ControlError>>()?;
         let telling = tables.iter().map(|table| self.tell_settings(reign, table.id, &table.name));
         let ended = at_most(TABLES_AT_ONCE, telling).await;
-        // A table that has to wait holds up no other.
+        // One blocked table delays no other.
         let waiting = tables.iter().zip(ended).filter(|(_, ended)| ended.is_err());
         waiting.for_each(|(table, _)| drop(self.tell_settings_in_background(reign, table)));
         Ok(())
     }
 
-    /// Tells the partitions of a table what its row says, and notes that they know it. If the row changes meanwhile, that
-    /// is left to whoever changes it.
+    /// Sends a table's row to its partitions and records the acknowledgement. A concurrent update propagates its own
+    /// change.
     pub(super) async fn tell_settings(self, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(()) };
@@ -80,16 +80,16 @@ impl TableController<'_> {
         let _turn = self.catalogue.turn_of(name).await?;
         let now = self.catalogue.table(name).await?.filter(is_open);
         let Some(mut now) = now.filter(|now| now.version == table.version) else {
-            // The table is being deleted, or whoever has changed it tells the newer settings.
+            // The table is being deleted, or a concurrent update sends the newer settings.
             return Ok(());
         };
         told?;
         if now.is_split != table.is_split {
-            // Partitions that have come since were not looked for where they are.
+            // The scan assumed consecutive ids and missed the new children.
             return Err(StepError::Waiting(format!("table {name} has been split for the first time")));
         }
         if now.duties.told < now.duties.version {
-            // Before the other row: whoever finds that one tells nobody again.
+            // Write this first: once the acknowledgement row exists, nothing is resent.
             now.duties.told = now.duties.version;
             self.catalogue.put_table(reign, &now).await?;
         }
@@ -100,14 +100,14 @@ impl TableController<'_> {
         Ok(())
     }
 
-    /// Tells all partitions of a table what this row of it says.
+    /// Sends this table row to all its partitions.
     pub(super) async fn tell_groups(self, table: &TableRow) -> Result<(), StepError> {
         let (news, rows) = (News::from(table), self.catalogue.partitions_of(table).await?);
         let told = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| self.tell_group(row, &news))).await;
         told.into_iter().collect()
     }
 
-    /// Tells the leader of one group.
+    /// Sends the update to one group's leader.
     async fn tell_group(self, row: &PartitionRow, news: &News) -> Result<(), StepError> {
         let (partition, generation) = (row.id, row.generation);
         let settings = RenewSettings { partition, generation, settings: news.settings };

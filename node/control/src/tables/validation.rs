@@ -1,4 +1,4 @@
-//! Checks whether the requested settings of a table are possible.
+//! Validates requested table settings.
 
 pub(crate) mod features;
 

@@ -1,10 +1,10 @@
-//! Each finding, for values that are as they should be and for planted ones that are not.
+//! Tests each check with good and bad values.
 
 use super::*;
 
 const LIMITS: Limits = Limits { memlock_bytes: 8 << 20, files: 1024 };
 
-/// What a finding says about a value.
+/// Severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Good,
@@ -13,7 +13,7 @@ enum State {
 }
 use State::{Fatal, Good, Poor};
 
-/// Checks how grave a finding is, and that it says all of this.
+/// Asserts a finding's severity and that its text contains all given strings.
 fn check(finding: &Finding, state: State, said: &[&str]) {
     let found = match &finding.fault {
         None => Good,

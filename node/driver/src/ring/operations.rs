@@ -1,6 +1,6 @@
-//! The files of the core's ring: reads, writes and syncs.
+//! File operations on the core's ring: reads, writes and syncs.
 //!
-//! A read or write that ends short of what was asked for is an error.
+//! A short read or write is an error.
 
 use super::{Ring, Submission};
 use crate::buffer::RingBuffer;
@@ -14,7 +14,7 @@ use std::{
     task::{Context, Poll},
 };
 
-/// So many reads that wait for each other are submitted.
+/// Number of queued reads that triggers submission.
 const READS_TOGETHER: usize = 4;
 
 /// How a write becomes durable.
@@ -28,7 +28,7 @@ pub enum WriteMode {
     Dsync,
 }
 
-/// An open file, registered with the ring if its table had room.
+/// An open file, registered with the ring if a slot was free.
 #[derive(Debug)]
 pub struct RingFile {
     fd: OwnedFd,
@@ -54,7 +54,7 @@ pub struct Owned {
     _file: Option<Rc<RingFile>>,
 }
 
-/// Buffers that one operation fills, and the list of them for the kernel.
+/// The buffers and iovecs of a vectored read.
 #[derive(Debug)]
 struct Several {
     buffers: Vec<RingBuffer>,
@@ -62,7 +62,7 @@ struct Several {
 }
 
 impl Ring {
-    /// Registers an open file in the ring's table, if there is room.
+    /// Registers an open file with the ring, if a slot is free.
     pub fn file(self: &Rc<Self>, fd: OwnedFd) -> Rc<RingFile> {
         let mut registered = self.free_files.borrow_mut().pop();
         if let Some(index) = registered {
@@ -140,8 +140,8 @@ impl Ring {
         BufferOperation { operation: self.submit_read(read, owned), bytes, linked: false }
     }
 
-    /// Submits a read. While others are under way, it may wait for a few more, so that the device is told of them all
-    /// at once. Every [turn](Self::turn) and every other operation passes on those that wait.
+    /// Submits a read. While other reads are in flight it may be queued for batching. Every [turn](Self::turn) and
+    /// every other operation submits the queue.
     fn submit_read(self: &Rc<Self>, read: squeue::Entry, owned: Owned) -> Submission {
         let waiting = self.uring.borrow_mut().submission().len();
         match self.reads.under_way() > 1 && waiting + 1 < READS_TOGETHER {
@@ -150,7 +150,7 @@ impl Ring {
         }
     }
 
-    /// Fills all of `buffers`, one behind the other.
+    /// Fills all of `buffers` with one vectored read.
     pub async fn read_several(
         self: &Rc<Self>,
         file: &Rc<RingFile>,
@@ -188,7 +188,7 @@ fn datasync(file: &RingFile) -> squeue::Entry {
     }
 }
 
-/// Compares the kernel's result with that of a complete operation.
+/// Fails on an error or a short transfer.
 fn check(result: i32, expected: usize) -> io::Result<()> {
     match usize::try_from(result) {
         Ok(done) if done == expected => Ok(()),
@@ -200,7 +200,7 @@ fn check(result: i32, expected: usize) -> io::Result<()> {
     }
 }
 
-/// A read or write under way; it returns the buffer at the end.
+/// An in-flight read or write; returns the buffer on completion.
 #[derive(Debug)]
 #[must_use = "an operation's result must be looked at"]
 pub struct BufferOperation {

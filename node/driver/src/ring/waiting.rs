@@ -1,7 +1,7 @@
-//! How a core waits: its tasks for each other, and the core for the kernel when no task is ready.
+//! Yielding between tasks, and the core's idle loop.
 //!
-//! The core sleeps in this ring, by one system call, until an operation completes or a timer is due. glommio never finds
-//! its queues empty, and so never sleeps in rings of its own: that takes ten calls
+//! An idle core sleeps in this ring, with one system call, until an operation completes or a timer is due. glommio
+//! never sees its queues empty, so it never sleeps in its own rings, which takes ten calls
 //! (`docs/decisions/0015-one-call-a-sleep.md`).
 
 use super::Ring;
@@ -11,10 +11,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// If tasks keep coming for longer than this, whoever yields looks at completions and timers, and lets other queues run.
+/// Once the core has been busy this long, the next yield polls completions and timers and runs other queues.
 const LOOK_AFTER: Duration = Duration::from_millis(1);
 
-/// The longest sleep. glommio takes it for the running time of a task, and cannot count more than an hour of that.
+/// Maximum sleep. glommio accounts it as task run time, and cannot count more than an hour.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 impl Ring {
@@ -33,7 +33,7 @@ impl Ring {
         glommio::executor().yield_task_queue_now().await;
     }
 
-    /// The task that is left when all others wait. It belongs into a queue of the least share, and is not counted.
+    /// The idle task. It belongs in the lowest-share queue and is not counted as ready.
     pub async fn idle(self: Rc<Self>) {
         while !tasks::have_ended() {
             while tasks::are_waiting() {

@@ -1,7 +1,7 @@
-//! Counts allocations and their bytes, so that a test notices a new one on a path that has few, or more than it expects.
+//! Counts allocations and allocated bytes, so that tests catch regressions.
 //!
-//! A test program makes [`Counting`] its global allocator. Each thread counts its own, so tests that run side by side do
-//! not disturb each other.
+//! A test binary installs [`Counting`] as its global allocator. Counts are per thread, so parallel tests do not
+//! interfere.
 #![expect(unsafe_code, reason = "an allocator hands raw memory on")]
 
 use std::{
@@ -11,22 +11,21 @@ use std::{
 
 thread_local! {
     static COUNT: Cell<u64> = const { Cell::new(0) };
-    /// Bytes that were taken and not given back, and the most of them so far.
+    /// Current and peak allocated bytes.
     static HELD: Cell<(i64, i64)> = const { Cell::new((0, 0)) };
 }
 
-/// The system's allocator, with a count of what each thread asks of it.
+/// The system allocator with per-thread counters.
 #[derive(Debug)]
 pub struct Counting;
 
-/// How often this thread has taken memory so far, or more of it for what has grown. 0 unless the program's allocator is
-/// [`Counting`].
+/// This thread's allocations and reallocations so far. 0 unless the global allocator is [`Counting`].
 pub fn allocations() -> u64 {
     COUNT.get()
 }
 
-/// Does something, and tells how much memory this thread has held for it at once, in bytes. 0 unless the program's allocator
-/// is [`Counting`].
+/// Runs `work` and also returns its peak memory use on this thread, in bytes. 0 unless the global allocator is
+/// [`Counting`].
 pub fn most_bytes<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let (before, _) = HELD.get();
     HELD.set((before, before));
@@ -45,17 +44,17 @@ fn hold(bytes: i64) {
     HELD.set((held + bytes, most.max(held + bytes)));
 }
 
-// SAFETY: every call is handed on unchanged to the system's allocator.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
-        // SAFETY: the caller's promise about `layout` is passed on.
+        // SAFETY: the caller upholds the contract for `layout`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
-        // SAFETY: the caller's promise about `layout` is passed on.
+        // SAFETY: the caller upholds the contract for `layout`.
         unsafe { System.alloc_zeroed(layout) }
     }
 

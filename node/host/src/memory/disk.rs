@@ -1,11 +1,9 @@
-//! The disk: files in memory. The test decides when writes complete, and can make them fail in every way
-//! that a device does.
+//! An in-memory disk. Tests control when writes complete and can inject any device fault.
 //!
-//! An append is *in flight* from its call until [`MemoryDisk::complete`]; only then is it durable. A plain
-//! write is *cached* until the file is synced. [`MemoryDisk::cut_power`] returns the disk that a machine
-//! finds after a power cut, sector by sector as the test chooses. [`MemoryDisk::kill_process`] returns the
-//! one that a new process finds, which also sees cached writes. A disk made with [`MemoryDisk::faulty`]
-//! makes all these choices itself, from a seed, and adds [`Faults`].
+//! An append is *in flight* until [`MemoryDisk::complete`] makes it durable. A plain write is *cached* until the file
+//! is synced. [`MemoryDisk::cut_power`] returns the disk after a power loss, with the test choosing which sectors
+//! survive. [`MemoryDisk::kill_process`] returns it after a process crash, with cached writes still visible. A
+//! [`MemoryDisk::faulty`] disk makes these choices from a seed and injects [`Faults`].
 
 use super::{
     faults::{Damage, DamageKind, Fate, FaultCounts, FaultState, Faults, Landing},
@@ -24,7 +22,7 @@ use std::{
     task::{Context, Poll},
 };
 
-/// Memory handed to the disk.
+/// An IO buffer.
 #[derive(Debug)]
 pub struct MemoryBuffer(Box<[u8]>);
 
@@ -58,7 +56,7 @@ pub struct Append {
     pub completed: Option<u64>,
 }
 
-/// A disk in memory. A clone is the same disk.
+/// An in-memory disk. Clones share state.
 #[derive(Clone, Debug)]
 pub struct MemoryDisk {
     state: Rc<RefCell<State>>,
@@ -112,33 +110,33 @@ impl MemoryDisk {
         }
     }
 
-    /// The last new file that somebody has [waited for](Disk::hurry).
+    /// The last file whose creation a caller [waited for](Disk::hurry).
     pub fn hurried(&self) -> Option<FileId> {
         self.state.borrow().hurried
     }
 
-    /// Changes the faults from now on; the seed stays what it was.
+    /// Replaces the fault configuration, keeping the seed.
     pub fn set_faults(&self, faults: Faults) {
         self.state.borrow_mut().faults.config = faults;
     }
 
-    /// How often each fault happened, on this disk and on those that it was made from by power cuts.
+    /// Fault counts, cumulative across power cuts.
     pub fn fault_counts(&self) -> FaultCounts {
         self.state.borrow().faults.counts
     }
 
-    /// All damage that was not reported to anybody, in the order in which it was done.
+    /// All silent corruption injected so far, in order.
     pub fn damage(&self) -> Vec<Damage> {
         self.state.borrow().faults.damage.clone()
     }
 
-    /// Changes one bit on the medium.
+    /// Flips one bit on the medium.
     pub fn rot(&self, file: FileId, offset: u64, bit: u32) {
         self.state.borrow_mut().rot(file, offset, bit);
     }
 
-    /// Makes the next append, or the next other write, get lost or go elsewhere without an error; `random`
-    /// determines where it goes. Rot does not come with a write: see [`rot`](Self::rot).
+    /// Silently loses or misdirects the next append or plain write; `random` picks the target. For bit rot, see
+    /// [`rot`](Self::rot).
     pub fn damage_next(&self, append: bool, kind: DamageKind, random: u64) {
         let fate = match kind {
             DamageKind::Lost => Fate::Lost,
@@ -159,20 +157,19 @@ impl MemoryDisk {
         self.state.borrow_mut().holds_all = true;
     }
 
-    /// Operations of every kind that are under way, from number `first` on.
+    /// Ids of all in-flight operations, from `first` on.
     pub fn operations_since(&self, first: u64) -> Vec<u64> {
         let state = self.state.borrow();
         let open = state.operations.range(first..).filter(|(_, operation)| operation.outcome.is_none());
         open.map(|(&id, _)| id).collect()
     }
 
-    /// Completes an operation under way, by its number.
+    /// Completes an in-flight operation.
     pub fn complete_operation(&self, id: u64) {
         self.state.borrow_mut().finish(id);
     }
 
-    /// Whether all appends up to this index in the [`history`](Self::history), and the two behind it, have
-    /// completed.
+    /// Whether all appends up to this index in the [`history`](Self::history), and the next two, have completed.
     pub fn is_covered(&self, index: usize) -> bool {
         let state = self.state.borrow();
         let appends = state.history.get(..=index + 2);
@@ -239,7 +236,7 @@ impl MemoryDisk {
         oldest.inspect(|&id| state.finish(id)).is_some()
     }
 
-    /// Notes that a timer has fired, which brings slow operations closer to completion.
+    /// Records that a timer fired, which advances slow operations.
     pub(super) fn time_passed(&self) {
         for operation in self.state.borrow_mut().operations.values_mut() {
             operation.slow = operation.slow.saturating_sub(1);
@@ -368,7 +365,7 @@ impl Drop for Running {
     fn drop(&mut self) {
         let mut state = self.state.borrow_mut();
         let Some(operation) = state.operations.get_mut(&self.id) else { return };
-        // If there was a result, nobody needs it any more, whether or not it was taken.
+        // Any result is no longer needed, whether or not it was taken.
         if operation.abandoned || operation.outcome.is_some() {
             state.operations.remove(&self.id);
         } else {

@@ -13,12 +13,12 @@ use std::{
     time::Duration,
 };
 
-/// Number of turns after which a future that is still not ready counts as stuck.
+/// Number of polls after which a pending future counts as stuck.
 const TURNS_MAX: usize = 10_000_000;
 /// Time of the wall clock when a runtime is created, in nanoseconds since the Unix epoch.
 const WALL_START_NS: u64 = 1_700_000_000_000_000_000;
 
-/// A task, and whether the life that it belongs to is over.
+/// A task, and whether its incarnation has ended.
 struct Task {
     future: Pin<Box<dyn Future<Output = ()>>>,
     is_over: Rc<Cell<bool>>,
@@ -40,9 +40,9 @@ struct Executor {
     mistakes: Cell<&'static [Mistake]>,
 }
 
-/// A deterministic executor, as one life of a core sees it. A clone is the same one, and of the same life.
+/// A deterministic executor, scoped to one incarnation of a core. Clones share both.
 ///
-/// Lives are no type of their own: generic code that runs on them would be compiled once more.
+/// Incarnations are not a separate type, to avoid another instantiation of generic code.
 #[derive(Clone)]
 pub struct TestRuntime {
     executor: Rc<Executor>,
@@ -82,17 +82,17 @@ impl TestRuntime {
         }
     }
 
-    /// The same executor for another life, which begins now. Its tasks end together, like those of a core that crashes.
+    /// Returns a handle to the same executor for a new incarnation, whose tasks are cancelled together, as in a crash.
     pub fn begin_life(&self) -> Self {
         TestRuntime { executor: Rc::clone(&self.executor), is_over: Rc::default() }
     }
 
-    /// Ends this life. Each of its tasks is dropped when it would run next.
+    /// Ends this incarnation. Each of its tasks is dropped when next scheduled.
     pub fn end_life(&self) {
         self.is_over.set(true);
     }
 
-    /// Makes these mistakes from now on, and no others.
+    /// Enables exactly these mutants.
     pub fn set_mistakes(&self, mistakes: &'static [Mistake]) {
         self.executor.mistakes.set(mistakes);
     }
@@ -142,7 +142,7 @@ impl TestRuntime {
         ahead.set(ahead.get().saturating_add(by_ns));
     }
 
-    /// Simulates that the machine and its clock stood still for this long. Only the second clock shows it.
+    /// Simulates a machine pause that stops the main clock. Only the secondary clock sees it.
     pub fn lose_time(&self, lost_ns: u64) {
         self.executor.lost_ns.set(self.executor.lost_ns.get() + lost_ns);
     }

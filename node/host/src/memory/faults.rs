@@ -1,18 +1,17 @@
-//! The faults of a disk: how often each should happen, and how often it did.
+//! Disk fault injection: probabilities and counts.
 //!
-//! Everything is drawn from one seed, so the same run has the same faults. All damage is recorded in a
-//! list, so a test can tell whether a report of damage is justified.
+//! All faults derive from one seed, so runs are reproducible. Injected corruption is recorded, so a test can check that
+//! a corruption report is justified.
 //!
-//! This module only decides about faults; it knows nothing of files.
+//! This module only chooses faults; it does not touch files.
 
 use super::Random;
 use crate::disk::FileId;
 
-/// The unit of probabilities: a fault with this number always happens.
+/// Probability 1, in parts per million.
 pub const CERTAIN_PPM: u32 = 1_000_000;
 
-/// The faults of a disk. Probabilities are in millionths, per operation unless stated otherwise. By default
-/// nothing goes wrong.
+/// Disk fault probabilities in parts per million, per operation unless stated otherwise. The default is no faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
     /// The seed of the random numbers.
@@ -24,9 +23,9 @@ pub struct Faults {
     pub torn_sector_ppm: u32,
     /// A write is reported as done, and nothing is written.
     pub lost_write_ppm: u32,
-    /// A write goes to another place of its file.
+    /// A write lands at the wrong offset in its file.
     pub misdirected_write_ppm: u32,
-    /// A bit in the data being read has changed on the medium, for good.
+    /// A bit in the data being read is permanently flipped on the medium.
     pub rot_ppm: u32,
     /// A read fails.
     pub read_error_ppm: u32,
@@ -38,7 +37,7 @@ pub struct Faults {
     pub no_space_ppm: u32,
     /// There is no space for files beyond this many bytes in total.
     pub capacity_bytes: Option<u64>,
-    /// The operation that completes is not the oldest that could.
+    /// Operations complete out of order.
     pub reordered_ppm: u32,
     /// An operation completes only after other events, timers among them, have had their turn.
     pub slow_ppm: u32,
@@ -72,7 +71,7 @@ pub struct FaultCounts {
     pub torn_sectors: u64,
     /// Writes that were silently lost.
     pub lost_writes: u64,
-    /// Writes that went elsewhere.
+    /// Misdirected writes.
     pub misdirected_writes: u64,
     /// Bits that changed on the medium.
     pub rotten_bits: u64,
@@ -86,11 +85,11 @@ pub struct FaultCounts {
     pub no_space: u64,
     /// Completions out of order.
     pub reordered: u64,
-    /// Operations that took long.
+    /// Slow operations.
     pub slow: u64,
 }
 
-/// A kind of damage that is not reported.
+/// A kind of silent corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamageKind {
     /// A write was lost: the old content is still there.
@@ -106,15 +105,15 @@ pub enum DamageKind {
 pub struct Damage {
     /// What happened.
     pub kind: DamageKind,
-    /// Where.
+    /// The file.
     pub file: FileId,
     /// Offset of the first byte.
     pub offset: u64,
-    /// How many.
+    /// Length in bytes.
     pub bytes: u64,
 }
 
-/// The fate of a write, decided when it is submitted.
+/// The outcome of a write, chosen at submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Normal,
@@ -148,7 +147,7 @@ pub(super) struct FaultState {
     pub(super) counts: FaultCounts,
     pub(super) damage: Vec<Damage>,
     pub(super) random: Random,
-    /// The fates of the next append and of the next other write, if a test has chosen them.
+    /// Outcomes that a test has forced for the next append and the next plain write.
     pub(super) next_append: Option<Fate>,
     pub(super) next_write: Option<Fate>,
 }
@@ -165,7 +164,7 @@ impl FaultState {
         ppm > 0 && self.random.below(u64::from(CERTAIN_PPM)) < u64::from(ppm)
     }
 
-    /// The fate of a write: an append, or another one.
+    /// Chooses the outcome of an append or plain write.
     pub(super) fn fate(&mut self, append: bool) -> Fate {
         let chosen = if append { self.next_append.take() } else { self.next_write.take() };
         if let Some(fate) = chosen {

@@ -1,9 +1,9 @@
-//! One file of the disk in memory, in sectors: the durable ones, and those that are only cached.
+//! A file on the in-memory disk, with durable and cached sectors.
 
 use super::faults::Landing;
 use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
-/// Size of a sector, which a disk writes whole or not at all.
+/// Size of a sector, the unit of atomic writes.
 pub const SECTOR_BYTES: usize = 512;
 
 /// Sectors by their number in the file.
@@ -11,7 +11,7 @@ pub(super) type Sectors = BTreeMap<usize, Rc<[u8]>>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct File {
-    /// Shared with the disk of which this one is a successor, until either writes.
+    /// Shared copy-on-write with the disk that this one was derived from.
     pub(super) durable: Rc<Vec<u8>>,
     /// Written but not synced.
     pub(super) cached: Sectors,

@@ -1,10 +1,9 @@
-//! A disk, an object store and an executor in memory, all deterministic, for tests and the simulator.
+//! Deterministic in-memory disk, object store and executor, for tests and the simulator.
 //!
-//! The disk distinguishes written, cached and durable data, in sectors of 512 bytes. So a test can cut the
-//! power at any point and choose which sectors were stored. The executor runs on virtual time and does
-//! nothing that its caller did not ask for.
+//! The disk tracks written, cached and durable data in 512-byte sectors, so a test can cut power at any point and
+//! choose which sectors survive. The executor runs on virtual time and advances only when driven.
 //!
-//! Nothing here is fast, and nothing here reads a clock or draws a random number of its own.
+//! Nothing here is optimised, reads a real clock or uses unseeded randomness.
 
 mod allocations;
 mod disk;

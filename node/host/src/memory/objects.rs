@@ -1,6 +1,6 @@
-//! An object store in memory, which fails, is slow, and goes away.
+//! An in-memory object store with injectable failures, latency and outages.
 //!
-//! Its random numbers are its own, so using it does not change what else a seed does.
+//! It has its own RNG, so using it does not perturb the rest of a seeded run.
 
 use super::{CERTAIN_PPM, Random};
 use crate::objects::{Listed, NAMES_MAX, ObjectError, Objects, Stored};
@@ -12,14 +12,14 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Most time after which a `put` that was not answered takes effect.
+/// Maximum delay before an unacknowledged `put` takes effect.
 const LATE_NS_MAX: u64 = 1_000_000_000;
 
-/// What goes wrong with an object store. By default nothing does.
+/// Object store faults. The default is none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreFaults {
-    /// Calls that fail, in a million. Half of them have no effect; of the others only the answer is lost, and a `put`
-    /// may take effect up to a second later.
+    /// Failed calls per million. Half have no effect; the rest only lose the response, and such a `put` may take effect
+    /// up to a second later.
     pub failed_ppm: u32,
     /// Every call fails, and has no effect.
     pub is_away: bool,
@@ -27,16 +27,16 @@ pub struct StoreFaults {
     pub latency_ns: u64,
 }
 
-/// How often an object store was called.
+/// Call counts of an object store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreCalls {
-    /// To store an object.
+    /// `put` calls.
     pub puts: u64,
-    /// To read one.
+    /// `get` calls.
     pub gets: u64,
-    /// To list names.
+    /// `list` calls.
     pub lists: u64,
-    /// To delete an object.
+    /// `delete` calls.
     pub deletes: u64,
 }
 
@@ -58,16 +58,16 @@ struct Shared<R> {
 #[derive(Clone)]
 pub struct MemoryObjects<R: Runtime> {
     shared: Rc<Shared<R>>,
-    /// Where calls wait.
+    /// The runtime on which calls sleep.
     runtime: R,
 }
 
-/// What becomes of a call.
+/// The outcome of a call.
 enum Fate {
     Answered,
     /// It has no effect.
     Lost,
-    /// It takes effect.
+    /// It takes effect, but the response is lost.
     Unanswered,
 }
 
@@ -79,7 +79,7 @@ impl<R: Runtime> Shared<R> {
 }
 
 impl<R: Runtime> MemoryObjects<R> {
-    /// A store without objects or faults. `runtime` is its clock, and where calls of this handle wait.
+    /// Creates an empty, fault-free store. `runtime` is its clock and runs this handle's calls.
     pub fn new(runtime: R, seed: u64) -> Self {
         let shared = Shared {
             clock: runtime.clone(),
@@ -96,12 +96,12 @@ impl<R: Runtime> MemoryObjects<R> {
         MemoryObjects { shared: Rc::clone(&self.shared), runtime }
     }
 
-    /// From now on these things go wrong, and no others.
+    /// Replaces the fault configuration.
     pub fn set_faults(&self, faults: StoreFaults) {
         self.shared.faults.set(faults);
     }
 
-    /// How often it was called, whether it answered or not.
+    /// Call counts, including failed calls.
     pub fn calls(&self) -> StoreCalls {
         self.shared.calls.get()
     }
@@ -116,7 +116,7 @@ impl<R: Runtime> MemoryObjects<R> {
         self.shared.objects.borrow_mut().remove(name).is_some()
     }
 
-    /// Turns a bit of an object around, which one depends on `random`; returns whether there was one to turn.
+    /// Flips the bit of an object selected by `random`; returns false if there is none.
     pub fn damage(&self, name: &str, random: u64) -> bool {
         let mut objects = self.shared.objects.borrow_mut();
         let Some(object) = objects.get_mut(name).filter(|object| !object.content.is_empty()) else {
@@ -129,7 +129,7 @@ impl<R: Runtime> MemoryObjects<R> {
         true
     }
 
-    /// Counts a call, lets it take its time, and decides what becomes of it.
+    /// Counts a call, applies its latency and chooses its outcome.
     async fn call(&self, count: impl Fn(&mut StoreCalls)) -> Fate {
         let mut calls = self.shared.calls.get();
         count(&mut calls);

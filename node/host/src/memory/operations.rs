@@ -1,5 +1,4 @@
-//! The operations of the disk in memory between submission and completion, and the effect of each on the
-//! files when it completes, including faults.
+//! In-flight operations of the in-memory disk, and their effects and faults on completion.
 
 use super::{
     disk::Append,
@@ -52,7 +51,7 @@ pub(super) struct Submitted {
     pub(super) slow: u64,
     pub(super) outcome: Option<Outcome>,
     pub(super) waker: Option<Waker>,
-    /// Nobody waits for it any more.
+    /// Its future was dropped.
     pub(super) abandoned: bool,
 }
 
@@ -75,7 +74,7 @@ pub(super) struct State {
     pub(super) full: bool,
     /// Every append and sync fails.
     pub(super) broken: bool,
-    /// The last new file that somebody has waited for.
+    /// The last file whose creation a caller was blocked on.
     pub(super) hurried: Option<FileId>,
     pub(super) faults: FaultState,
 }
@@ -164,7 +163,7 @@ impl State {
         }
     }
 
-    /// Stores a write in its file, or does not, depending on its fate.
+    /// Applies a write to its file according to its chosen outcome.
     fn land(&mut self, file: FileId, offset: u64, bytes: &[u8], fate: Fate, through: bool) -> Outcome {
         let operation = if through { "append" } else { "write" };
         let room = self.file(operation, file, offset)?.durable.len() as u64 - bytes.len() as u64;
@@ -332,7 +331,7 @@ impl State {
         files
     }
 
-    /// Growth that is under way when the power goes may leave any length in between.
+    /// A power cut during file growth may leave any intermediate length.
     pub(super) fn growth_in_flight(&self) -> Vec<(FileId, u64, u64)> {
         let open = self.operations.values().filter(|operation| operation.outcome.is_none());
         let growth = |operation: &Submitted| match operation.work {

@@ -1,4 +1,4 @@
-//! A map beside a plain list of partitions, while tables are made, split, led and dropped at random.
+//! Checks a map against a plain list under random table creations, splits, leader changes and drops.
 
 use super::{PARTS, follow, place, put_partition, put_table};
 use crate::Map;
@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 const NAMES: [&str; 4] = ["berths", "boats", "buoys", "captains"];
 
-/// What happens to a table. Splits and words are about the partition that owns a key.
+/// An event on a table. Splits and route updates apply to the partition that owns a key.
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Made,
@@ -35,7 +35,7 @@ struct List {
 }
 
 impl List {
-    /// The last partition of a table that is wanted.
+    /// The last partition of a table that matches the predicate.
     fn last(&self, table: u64, is_wanted: impl Fn(&[u8]) -> bool) -> Option<&Listed> {
         let own = self.partitions.iter().filter(|listed| listed.table == table && is_wanted(&listed.lower));
         own.max_by(|one, other| one.lower.cmp(&other.lower))
@@ -57,7 +57,7 @@ impl List {
         over.for_each(|listed| map.remove(&partition_key(PartitionId(listed.id))));
     }
 
-    /// Lets something happen, to the list and to the map.
+    /// Applies an event to the list and the map.
     fn change(&mut self, map: &mut Map, event: Event, name: usize, key: &[u8]) {
         let former = self.tables[name];
         let owner = former.and_then(|table| self.last(table, |lower| lower <= key)).cloned();
@@ -115,7 +115,7 @@ impl List {
         assert_eq!((map.table_count(), map.partition_count()), (tables, self.partitions.len()));
     }
 
-    /// Checks what begins at keys, above them, and in ranges from them on.
+    /// Checks exact, successor and range queries at these keys.
     fn check_order(&self, map: &Map, table: u64, keys: &[Vec<u8>]) {
         let own = self.partitions.iter().filter(|listed| listed.table == table);
         let mut begins: Vec<&[u8]> = own.map(|listed| listed.lower.as_slice()).collect();
@@ -147,7 +147,7 @@ fn events() -> impl Strategy<Value = Vec<(Event, usize, Vec<u8>)>> {
         30 => Just(Event::Split),
         10 => (1u32..9).prop_map(|version| Event::Led { version }),
     ];
-    // Few different bytes, so that many keys begin with each other.
+    // A small alphabet, so that many keys are prefixes of each other.
     let key = prop::collection::vec(prop::sample::select(vec![0u8, 1, 7, 128, 255]), 0..6);
     prop::collection::vec((event, 0..NAMES.len(), key), 1..300)
 }

@@ -1,23 +1,23 @@
-//! Changes of a tree: how nodes are parted and joined, and stay equally deep.
+//! Tree updates: node splits and merges that keep all leaves at the same depth.
 
 use super::{Fork, Node, Total, Tree, WIDTH};
 use crate::page::{Entry, Hash, Page, Sum};
 
-/// Neighbours that have no more than this together are joined. Far fewer than fit, so that the next entry does not part
-/// them again.
+/// Neighbours with at most this many entries together are merged. Well below capacity, so that the next insert does not
+/// split them again.
 const JOINED_MAX: usize = WIDTH / 2;
 
-/// A node that was parted from the one before it, and the least key that it can have.
+/// The new right node of a split, and its lower bound.
 type Parted = (Vec<u8>, (Node, Total));
 
-/// An entry that gets another value, or none.
+/// An upsert or delete of an entry.
 struct Change<'a> {
     key: &'a [u8],
     value: Option<&'a [u8]>,
     hash: Hash,
 }
 
-/// Where something is parted that has become too long at this place. Keys that come in order leave full nodes behind.
+/// The split point of a node that overflowed at index `changed`. Sequential inserts leave full nodes.
 fn parted_at(len: usize, changed: usize) -> usize {
     if changed + 1 == len { changed } else { len / 2 }
 }
@@ -69,7 +69,7 @@ impl Node {
         }
     }
 
-    /// Changes an entry. What has become too much is parted from the node.
+    /// Applies a change. Returns the split-off node on overflow.
     fn change(&mut self, total: &mut Total, change: &Change<'_>) -> Option<Parted> {
         match self {
             Node::Page(page) => {
@@ -89,7 +89,7 @@ impl Node {
         }
     }
 
-    /// Takes in the node behind it, which begins with this bound.
+    /// Merges in the next node, whose lower bound is `bound`.
     fn join(&mut self, total: &mut Total, bound: &[u8], (next, behind): (Node, Total)) {
         match (&mut *self, next) {
             (Node::Page(first), Node::Page(second)) => {
@@ -113,8 +113,7 @@ impl Node {
 }
 
 impl Change<'_> {
-    /// Writes the new value over the former one if they are equally long, as most news of leaders are. Yields the new
-    /// sum.
+    /// Overwrites the value in place if its length is unchanged, as for most route updates. Returns the new sum.
     fn apply_in_place(&self, page: &mut Page, sum: Sum) -> Option<Sum> {
         let (value, at) = (self.value?, page.seek(self.key).ok()?);
         let former = page.entry(at).filter(|former| former.value.len() == value.len())?;
@@ -179,7 +178,7 @@ impl Fork {
         Some(parted)
     }
 
-    /// Gives up a node that is empty, or joins it with a neighbour if both have few entries.
+    /// Removes an empty node, or merges it with a neighbour if both are small.
     fn tidy(&mut self, at: usize) {
         let before = at.saturating_sub(1);
         if self.totals[at].sum.entries == 0 {

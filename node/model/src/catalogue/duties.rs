@@ -1,7 +1,7 @@
-//! What the partitions of a table do besides keeping its items: indexes, a stream, expiry.
+//! Table features: indexes, a stream, TTL.
 //!
-//! The table's row says it, as one map that is absent from tables which never had any of this, and partitions take it from
-//! their own logs. A global index is a hidden table ([`index_table`]), and so is the ledger of transactions ([`ledger`]).
+//! The table's row stores them as one map, absent if the table never had any. Partitions receive them through their own
+//! logs. A global index is a hidden table ([`index_table`]), and so is the transaction ledger ([`ledger`]).
 
 pub mod ledger;
 
@@ -17,12 +17,12 @@ use std::collections::BTreeSet;
 /// The ledger of transactions.
 pub const LEDGER: &str = ":transactions";
 
-/// What the partitions of a table do besides keeping its items.
+/// A table's features: indexes, stream and TTL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Duties {
-    /// The version of the table's row as of which this holds; 0 if there never was any duty.
+    /// The table row version at which they took effect; 0 if there never were any.
     pub version: u64,
-    /// Up to which version all partitions know them.
+    /// The version that all partitions have received.
     pub told: u64,
     /// What the table is for.
     pub role: Role,
@@ -32,7 +32,7 @@ pub struct Duties {
     pub global: Vec<GlobalIndex>,
     /// Its last stream, on or off.
     pub stream: Option<Stream>,
-    /// What deletes its items, if anything does.
+    /// Its TTL setting, if enabled.
     pub expiry: Option<Expiry>,
 }
 
@@ -42,7 +42,7 @@ pub enum Role {
     /// For items of users.
     #[default]
     Table,
-    /// For the rows of a global index, which only follow those of its table.
+    /// Holds the rows of a global index, derived from its base table.
     Index,
     /// For transactions.
     Ledger,
@@ -51,13 +51,13 @@ pub enum Role {
 /// A local index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalIndex {
-    /// Stands in the keys of its rows: 1 to [`LOCAL_INDEXES_MAX`](crate::limits::LOCAL_INDEXES_MAX).
+    /// The id in its rows' keys: 1 to [`LOCAL_INDEXES_MAX`](crate::limits::LOCAL_INDEXES_MAX).
     pub id: u8,
     /// Its name.
     pub name: String,
     /// Its sort key. The partition key is that of the table.
     pub sort: KeyAttribute,
-    /// What it holds.
+    /// Its projection.
     pub projection: Projection,
 }
 
@@ -68,24 +68,24 @@ pub struct GlobalIndex {
     pub name: String,
     /// Its hidden table.
     pub table: TableId,
-    /// Where it is in its life.
+    /// Its lifecycle state.
     pub status: IndexStatus,
-    /// When it was asked for, in milliseconds since the Unix epoch.
+    /// When it was requested, in Unix milliseconds.
     pub made_ms: u64,
     /// Its key.
     pub key: IndexKey,
-    /// What it holds.
+    /// Its projection.
     pub projection: Projection,
 }
 
-/// Where a global index is in its life.
+/// A global index's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IndexStatus {
-    /// Its hidden table is being made.
+    /// Its hidden table is being created.
     Creating,
-    /// It gets changes, and the items that were there before.
+    /// It receives changes while existing items are backfilled.
     Backfilling,
-    /// It has all of them.
+    /// The backfill is complete.
     Active,
     /// Its hidden table is being deleted.
     Deleting,
@@ -100,7 +100,7 @@ pub struct Stream {
     pub since: u64,
     /// When that was, in milliseconds since the Unix epoch: its label.
     pub made_ms: u64,
-    /// Whether there are new records.
+    /// Whether the stream is enabled.
     pub is_on: bool,
 }
 
@@ -117,10 +117,10 @@ pub enum StreamView {
     NewAndOldImages,
 }
 
-/// Items go when their time has come.
+/// A table's TTL setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expiry {
-    /// The attribute that says when, in seconds since the Unix epoch.
+    /// The attribute with the expiry time, in Unix seconds.
     pub attribute: String,
 }
 
@@ -129,7 +129,7 @@ pub fn index_table(table: &str, index: &str) -> String {
     format!("{table}:{index}")
 }
 
-/// Whether users do not see a table.
+/// Whether a table is hidden from users.
 pub fn is_hidden(table: &str) -> bool {
     table.contains(':')
 }
@@ -153,7 +153,7 @@ impl StreamView {
     pub const ALL: [StreamView; 4] =
         [StreamView::KeysOnly, StreamView::NewImage, StreamView::OldImage, StreamView::NewAndOldImages];
 
-    /// DynamoDB's name of it.
+    /// Its name in DynamoDB's API.
     pub fn name(self) -> &'static str {
         match self {
             StreamView::KeysOnly => "KEYS_ONLY",
@@ -163,7 +163,7 @@ impl StreamView {
         }
     }
 
-    /// The one of this name.
+    /// Parses that name.
     pub fn from_name(name: &str) -> Option<StreamView> {
         StreamView::ALL.into_iter().find(|view| view.name() == name)
     }
@@ -181,7 +181,7 @@ impl From<&ArchivedStreamView> for StreamView {
 }
 
 impl Projection {
-    /// DynamoDB's name of it.
+    /// Its name in DynamoDB's API.
     pub fn name(&self) -> &'static str {
         match self {
             Projection::All => "ALL",
@@ -257,7 +257,7 @@ impl GlobalIndex {
         GlobalIndex::from_row(Reader(&attributes_of(item)?))
     }
 
-    /// The attributes of its rows, if they do not have all of them. `schema` is that of its table.
+    /// The projected attributes; `None` for all. `schema` is the base table's.
     pub fn held<'a>(&'a self, schema: &'a KeySchema) -> Option<BTreeSet<&'a str>> {
         let own = self.key.partition.iter().chain(&self.key.sort);
         let keys = own.chain([&schema.partition]).chain(&schema.sort);
@@ -295,7 +295,7 @@ impl GlobalIndex {
 }
 
 impl Duties {
-    /// Whether there never were any.
+    /// Whether the table never had any features.
     pub fn is_none(&self) -> bool {
         self.version == 0
     }
@@ -307,12 +307,12 @@ impl Duties {
         self.global.iter().filter(is_followed)
     }
 
-    /// The duties as an item, for messages.
+    /// Encodes the features as an item, for messages.
     pub fn encode(&self) -> Vec<u8> {
         encode_item(&self.to_attributes())
     }
 
-    /// The duties that such an item describes.
+    /// Decodes the features from an item.
     ///
     /// # Errors
     /// The first attribute that is absent or malformed.
@@ -401,7 +401,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Every duty that there is.
+    /// Every feature enabled.
     pub fn all() -> Duties {
         let sort = key("at", KeyType::B);
         Duties {
@@ -449,7 +449,7 @@ pub(super) mod tests {
         assert!(is_hidden(&index_table("a", "b")) && is_hidden(LEDGER) && !is_hidden("orders"));
     }
 
-    /// The names stand in rows that others read, and of what is absent nothing stands there.
+    /// The names are part of the stored format, and absent features are not stored.
     #[test]
     fn the_names_of_duties_are_frozen() {
         let names = |value: &AttributeValue| match value {

@@ -1,4 +1,4 @@
-//! Rows of nodes: which nodes there are, where they are, how they are, and the disk by which each is known.
+//! Node rows: each node's address, state and disk identity.
 
 use super::{Reader, RowError, integer, text};
 use crate::ids::NodeId;
@@ -11,7 +11,7 @@ const NODE: &str = "node";
 /// A node that belongs to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeRow {
-    /// Which one.
+    /// Its id.
     pub id: NodeId,
     /// Its availability zone.
     pub zone: String,
@@ -21,15 +21,14 @@ pub struct NodeRow {
     pub port_base: u16,
     /// How many shards it has.
     pub shards: u16,
-    /// The number drawn when its disk was formatted. A node that comes with another disk has forgotten its promises,
-    /// and is refused.
+    /// Random id from when its disk was formatted. A node that returns with another disk has lost its promises and is
+    /// rejected.
     pub store: u128,
     /// The node that it has replaced.
     pub replaces: Option<NodeId>,
-    /// Where it is in its life. A silence that may pass in a moment is not written, so this is never
-    /// [`NodeLife::Suspect`].
+    /// Its state. Brief unreachability is not persisted, so this is never [`NodeLife::Suspect`].
     pub life: NodeLife,
-    /// Since when, in milliseconds since the Unix epoch; 0 if nobody has written it down.
+    /// When it entered that state, in Unix milliseconds; 0 if not recorded.
     pub since_ms: u64,
 }
 
@@ -44,7 +43,7 @@ pub fn nodes_prefix() -> Vec<u8> {
 }
 
 impl NodeRow {
-    /// The row as an item.
+    /// Encodes the row as an item.
     pub fn to_attributes(&self) -> Attributes {
         let mut pairs = vec![
             ("pk", text(NODE)),
@@ -64,7 +63,7 @@ impl NodeRow {
         pairs.into_iter().collect()
     }
 
-    /// The row that an item holds.
+    /// Decodes the row from an item.
     ///
     /// # Errors
     /// The first attribute that is absent or malformed.

@@ -1,7 +1,6 @@
-//! What the partitions of a table know of it, and how far they have been told.
+//! The table settings that partitions need, and their propagation progress.
 //!
-//! All copies of a partition must act alike, so each group takes these settings from its own log. Of two settings the
-//! one of the greater version counts.
+//! All replicas must behave alike, so each group receives the settings through its own log. The higher version wins.
 
 use super::{Duties, Rates, Reader, RowError, TableRow, Throughput, integer, row_key, text};
 use crate::ids::TableId;
@@ -14,18 +13,18 @@ const TOLD: &str = "told";
 /// The version of a new table's row, and of rows that earlier programs wrote without one.
 pub const FIRST_VERSION: u64 = 1;
 
-/// The settings of a table, as far as its partitions act by them.
+/// The table settings that affect partitions.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionSettings {
-    /// The version of the table's row; 0 if the partition has not been told anything.
+    /// The table row's version; 0 if the partition has received no settings.
     pub version: u64,
-    /// Provisioned throughput of the whole table, or nothing for on demand.
+    /// Provisioned throughput of the whole table; `None` for on-demand.
     pub throughput: Option<Throughput>,
-    /// The most throughput that the table's owner allows while it is on demand.
+    /// The owner's on-demand throughput limit.
     pub on_demand_max: Rates,
 }
 
-/// Up to which version all partitions of a table know its settings. There is none before they know the first ones.
+/// The settings version that all of a table's partitions have received. Absent until they have the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ToldRow {
     /// The table.
@@ -35,7 +34,7 @@ pub struct ToldRow {
 }
 
 impl PartitionSettings {
-    /// Takes newer settings over; older ones change nothing.
+    /// Applies newer settings and ignores older ones.
     pub fn renew(&mut self, other: PartitionSettings) {
         if other.version > self.version {
             *self = other;
@@ -54,19 +53,19 @@ impl From<&ArchivedPartitionSettings> for PartitionSettings {
 }
 
 impl TableRow {
-    /// What its partitions must know.
+    /// The settings to send to its partitions.
     pub fn for_partitions(&self) -> PartitionSettings {
         let (version, throughput) = (self.version, self.throughput);
         PartitionSettings { version, throughput, on_demand_max: self.settings.on_demand_max }
     }
 
-    /// Gives the row its next version if its partitions must know something else than `before`, or `were` given other
-    /// duties; yields whether that is so.
+    /// Bumps the row's version if the partition settings differ from `before` or the features from `were`. Returns
+    /// whether it did.
     pub fn count_change(&mut self, before: PartitionSettings, were: &Duties, now_ms: u64) -> bool {
         let has_new_duties = Duties { told: were.told, ..self.duties.clone() } != *were;
         let is_changed = has_new_duties || self.for_partitions() != before;
         if is_changed {
-            // With the time in it, a catalogue that has lost its last writes gives no version a second time.
+            // Time-based, so that a catalogue that lost its last writes never reuses a version.
             self.version = now_ms.max(self.version + 1);
         }
         if has_new_duties {
@@ -76,7 +75,7 @@ impl TableRow {
     }
 }
 
-/// Key of the row that says how far a table's partitions have been told.
+/// Key of a table's settings propagation row.
 pub fn told_key(table: TableId) -> Vec<u8> {
     row_key(TOLD, &sort_key(table))
 }
@@ -91,7 +90,7 @@ fn sort_key(table: TableId) -> String {
 }
 
 impl ToldRow {
-    /// The row as an item.
+    /// Encodes the row as an item.
     pub fn to_attributes(&self) -> Attributes {
         let pairs = [
             ("pk", text(TOLD)),
@@ -102,7 +101,7 @@ impl ToldRow {
         pairs.into_iter().collect()
     }
 
-    /// The row that an item holds.
+    /// Decodes the row from an item.
     ///
     /// # Errors
     /// The first attribute that is absent or malformed.

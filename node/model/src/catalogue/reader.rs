@@ -1,4 +1,4 @@
-//! Attributes of rows, written and read.
+//! Helpers to encode and decode row attributes.
 
 use super::RowError;
 use crate::ids::MemberId;
@@ -97,7 +97,7 @@ impl Reader<'_> {
         self.0.get(attribute).is_some()
     }
 
-    /// The map of this name, as a row of its own; nothing if the attribute is absent.
+    /// The map of this name, as a row of its own; `None` if the attribute is absent.
     pub fn map(&self, attribute: &'static str) -> Result<Option<Attributes>, RowError> {
         self.0.get(attribute).map(|value| entries(value).ok_or(RowError { attribute })).transpose()
     }
@@ -112,7 +112,7 @@ impl Reader<'_> {
     }
 }
 
-/// The whole number that a value is, if it is one that fits.
+/// The value as an integer, if it is one and fits.
 pub fn integer_in<T: TryFrom<u64>>(value: &AttributeValue) -> Option<T> {
     let AttributeValue::N(number) = value else { return None };
     T::try_from(u64::try_from(number).ok()?).ok()

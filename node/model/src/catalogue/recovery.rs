@@ -1,7 +1,7 @@
-//! What is archived for how long, and what partitions that are being restored begin with.
+//! Point-in-time recovery settings, and the sources of partitions being restored.
 //!
-//! These are rows of their own: programs from before there were archives drop attributes that they do not know when they
-//! write a table's or a partition's row again.
+//! These are separate rows because versions that predate archives drop unknown attributes when they rewrite a table or
+//! partition row.
 
 use super::{Reader, RowError, integer, row_key, text};
 use crate::archive::Source;
@@ -17,22 +17,22 @@ const ORIGIN: &str = "origin";
 pub struct RecoveryRow {
     /// The table.
     pub table: TableId,
-    /// For how many days it can be restored to any second.
+    /// The recovery window, in days.
     pub days: u16,
-    /// From when on it can, in milliseconds since the Unix epoch; nothing until all partitions are in the archive.
+    /// When it became restorable, in Unix milliseconds; `None` until all partitions are archived.
     pub since_ms: Option<u64>,
 }
 
-/// What a partition that is being restored begins with. The row goes when the table is ACTIVE.
+/// The source of a partition being restored. Deleted once the table is ACTIVE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OriginRow {
     /// The partition.
     pub partition: PartitionId,
-    /// Its first content.
+    /// Its initial content.
     pub source: Source,
 }
 
-/// Key of the row that says how a table can be restored.
+/// Key of a table's point-in-time recovery row.
 pub fn recovery_key(table: TableId) -> Vec<u8> {
     row_key(RECOVERY, &number(table.0))
 }
@@ -42,7 +42,7 @@ pub fn recoveries_prefix() -> Vec<u8> {
     collection_prefix(&KeyValue::S(RECOVERY.to_owned()))
 }
 
-/// Key of the row that says what a partition begins with.
+/// Key of a partition's restore source row.
 pub fn origin_key(partition: PartitionId) -> Vec<u8> {
     row_key(ORIGIN, &number(partition.0))
 }
@@ -57,7 +57,7 @@ fn number(id: u64) -> String {
 }
 
 impl RecoveryRow {
-    /// The row as an item.
+    /// Encodes the row as an item.
     pub fn to_attributes(&self) -> Attributes {
         let always = [
             ("pk", text(RECOVERY)),
@@ -69,7 +69,7 @@ impl RecoveryRow {
         always.into_iter().chain(since).collect()
     }
 
-    /// The row that an item holds.
+    /// Decodes the row from an item.
     ///
     /// # Errors
     /// The first attribute that is absent or malformed.
@@ -84,7 +84,7 @@ impl RecoveryRow {
 }
 
 impl OriginRow {
-    /// The row as an item.
+    /// Encodes the row as an item.
     pub fn to_attributes(&self) -> Attributes {
         let pairs = [
             ("pk", text(ORIGIN)),
@@ -95,7 +95,7 @@ impl OriginRow {
         pairs.into_iter().collect()
     }
 
-    /// The row that an item holds.
+    /// Decodes the row from an item.
     ///
     /// # Errors
     /// The first attribute that is absent or malformed.

@@ -1,55 +1,54 @@
-//! What users of the API may do.
+//! Permissions of API users.
 //!
-//! A right is written `read`, `write` or `manage`. Without a table it holds for all of them; `read:orders` holds for
-//! one, `write:logs-*` for those whose names begin like this. Rights stand so in rows of users, in messages and on
-//! command lines.
+//! A permission is `read`, `write` or `manage`. Alone it applies to all tables; `read:orders` applies to one, and
+//! `write:logs-*` to a name prefix. User rows, messages and command lines all use this syntax.
 
 use crate::limits::{TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-/// Most rights of a user.
+/// Maximum permissions per user.
 pub const RIGHTS_MAX: usize = 100;
-/// The word for every right, also those of later versions.
+/// The keyword for all permissions, including those of future versions.
 const EVERYTHING: &str = "all";
-/// The word for no right.
+/// The keyword for no permissions.
 const NOTHING: &str = "nothing";
-/// At the end of a table's name, it stands for whatever follows.
+/// The wildcard at the end of a table name.
 const ANY: &str = "*";
 
-/// What may be done with a table.
+/// A permission on a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
     /// Reading its items.
     Read,
     /// Writing and deleting items.
     Write,
-    /// Making, changing and deleting the table itself.
+    /// Creating, updating and deleting the table itself.
     Manage,
 }
 
-/// A right, and the tables that it holds for.
+/// A permission and the tables it applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Grant {
     right: Right,
-    /// A name, or the beginning of names with `*` behind it.
+    /// A name, or a prefix followed by `*`.
     tables: String,
 }
 
-/// All rights of a user.
+/// A user's permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rights {
-    /// Everything, with every table.
+    /// All permissions on all tables.
     All,
     /// These, and nothing else.
     Only(BTreeSet<Grant>),
 }
 
-/// Why a text is no right.
+/// Why permissions cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RightsError {
-    /// Another word.
+    /// An unknown permission.
     #[error(
         "{0:?} is not a permission: use read, write or manage, alone for all tables or as in read:orders"
     )]
@@ -60,7 +59,7 @@ pub enum RightsError {
          from a-z, A-Z, 0-9, _, . and -, or a prefix followed by *"
     )]
     Tables(String),
-    /// `all` or `nothing` beside other rights.
+    /// `all` or `nothing` is combined with other permissions.
     #[error("{0} cannot be combined with other permissions")]
     NotAlone(String),
     /// Over the limit.
@@ -73,7 +72,7 @@ pub enum RightsError {
 impl Right {
     const ALL: [Right; 3] = [Right::Read, Right::Write, Right::Manage];
 
-    /// Its word.
+    /// Its keyword.
     pub fn name(self) -> &'static str {
         match self {
             Right::Read => "read",
@@ -121,10 +120,10 @@ impl fmt::Display for Grant {
 }
 
 impl Rights {
-    /// The rights that these words give; `all` or `nothing` stands alone.
+    /// Parses permissions. `all` or `nothing` must be the only word.
     ///
     /// # Errors
-    /// The first word that is no right.
+    /// The first invalid word.
     pub fn parse<'a>(words: impl IntoIterator<Item = &'a str>) -> Result<Rights, RightsError> {
         let words: Vec<&str> = words.into_iter().collect();
         match words.as_slice() {
@@ -150,17 +149,17 @@ impl Rights {
         }
     }
 
-    /// Whether they allow this with a table.
+    /// Whether they include this permission on a table.
     pub fn allow(&self, right: Right, table: &str) -> bool {
         self.hold(|grant| grant.right == right && grant.covers(table))
     }
 
-    /// Whether they allow anything at all with a table.
+    /// Whether they include any permission on a table.
     pub fn allow_any(&self, table: &str) -> bool {
         self.hold(|grant| grant.covers(table))
     }
 
-    /// Whether they allow this with all tables, also with those that are yet to be made.
+    /// Whether they include this permission on all tables, including future ones.
     pub fn allow_everywhere(&self, right: Right) -> bool {
         self.hold(|grant| grant.right == right && grant.tables == ANY)
     }

@@ -1,11 +1,12 @@
-//! Settings of a table that its owner's tools set and read back. They are stored and shown, but nothing acts on them.
+//! Table settings that clients set and read back. Only the on-demand limit is enforced; the others are just stored and
+//! reported.
 
 use super::{Reader, RowError, TableRow, Throughput, integer, text};
 use crate::ids::TableId;
 use crate::value::AttributeValue;
 use rkyv::{Archive, Serialize};
 
-/// The throughput that, according to DynamoDB, every table that was ever on demand can bear from the start.
+/// DynamoDB's initial warm throughput for any table that was ever on-demand.
 pub const WARM_ON_DEMAND: Throughput = Throughput { read_units: 12_000, write_units: 4_000 };
 
 const RESTORED_FROM: &str = "restored_from";
@@ -38,7 +39,7 @@ impl TableClass {
     }
 }
 
-/// Read and write units a second, each if it was given.
+/// Optional read and write units per second.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rates {
     /// Of reads.
@@ -50,35 +51,35 @@ pub struct Rates {
 /// Settings of a table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableSettings {
-    /// Its class, if one was ever named.
+    /// Its class, if ever set.
     pub class: Option<TableClass>,
     /// When its class was changed, in milliseconds since the Unix epoch.
     pub class_changed_ms: Option<u64>,
-    /// The most throughput that its owner allows while it is on demand.
+    /// The owner's on-demand throughput limit.
     pub on_demand_max: Rates,
-    /// The throughput that it should be able to bear at once.
+    /// The requested warm throughput.
     pub warm: Rates,
-    /// What it began with, if it was restored.
+    /// Its restore source, if any.
     pub restored: Option<Restored>,
 }
 
-/// Where the first items of a table come from.
+/// The source of a restored table.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restored {
-    /// The table that held them.
+    /// The source table.
     pub source: TableId,
-    /// When it held them, in milliseconds since the Unix epoch.
+    /// The restore point, in Unix milliseconds.
     pub at_ms: u64,
 }
 
-/// A change of settings; whatever is not named stays as it is.
+/// A settings update. Unset fields are unchanged.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SettingsChange {
     /// Its class.
     pub class: Option<TableClass>,
-    /// The most throughput that its owner allows; 0 for no limit.
+    /// The on-demand throughput limit; 0 for none.
     pub on_demand_max: Rates,
-    /// The throughput that it should be able to bear at once.
+    /// The requested warm throughput.
     pub warm: Rates,
 }
 
@@ -143,8 +144,7 @@ impl TableSettings {
 }
 
 impl TableRow {
-    /// The throughput that the table is said to bear at once: as much as was asked for, but never less than it is paid
-    /// for.
+    /// The reported warm throughput: the requested value, but at least what the billing mode provides.
     pub fn warm(&self) -> Throughput {
         let none = Throughput { read_units: 0, write_units: 0 };
         let on_demand = self.on_demand_since_ms.map_or(none, |_| WARM_ON_DEMAND);
@@ -156,8 +156,7 @@ impl TableRow {
         }
     }
 
-    /// Changes how the table's use is paid for. This never reduces the throughput that it can bear. The limit for
-    /// tables on demand is dropped when the table is no longer one.
+    /// Changes the billing mode. Never reduces warm throughput. Leaving on-demand mode clears the on-demand limit.
     pub fn pay_by(&mut self, throughput: Option<Throughput>, now_ms: u64) {
         let warm = self.warm();
         self.settings.warm = Rates { read_units: Some(warm.read_units), write_units: Some(warm.write_units) };

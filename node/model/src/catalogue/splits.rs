@@ -1,4 +1,4 @@
-//! Splits of partitions, as rows of the catalogue speak of them.
+//! Partition splits as recorded in the catalogue.
 
 use super::{PartitionRow, Reader, RowError, integer, integer_in};
 use crate::ids::{Generation, MemberId, PartitionId};
@@ -8,14 +8,14 @@ use crate::value::AttributeValue;
 const SPLIT_AT: &str = "split_at";
 const SPLIT_INTO: &str = "split_into";
 
-/// A split that is to be made.
+/// A planned split.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PlannedSplit {
-    /// The least encoded key of the right half.
+    /// The right child's lower bound.
     pub key: Vec<u8>,
-    /// The id of the left half.
+    /// The left child's id.
     pub left: PartitionId,
-    /// The id of the right half.
+    /// The right child's id.
     pub right: PartitionId,
 }
 
@@ -36,11 +36,11 @@ impl PlannedSplit {
 }
 
 impl PartitionRow {
-    /// The rows of the halves that a split makes of this partition, both of this generation. `seats` are its members at
-    /// that moment. They found the halves under new numbers, in this order; none is known to be made yet.
+    /// The rows of the two children, both with this generation. `seats`, the parent's members at the split, become
+    /// their initial members in this order, with new ids and not yet known to be created.
     ///
     /// # Panics
-    /// If the partition does not own the key, or would keep nothing before it.
+    /// If the partition does not own the split key, or the left child's range would be empty.
     pub fn halves(&self, split: &PlannedSplit, generation: Generation, seats: &[Seat]) -> [PartitionRow; 2] {
         assert!(self.owns(&split.key) && self.lower < split.key, "a partition is split inside its range");
         let founder = |(number, seat): (u32, &Seat)| Seat { member: MemberId(number), ..*seat };

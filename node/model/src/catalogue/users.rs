@@ -1,23 +1,23 @@
-//! Users of the API and their access keys. The secrets are sealed before they get here.
+//! API users and their access keys. Secrets arrive here already encrypted.
 
 use super::{Grant, Reader, Rights, RowError, USER, integer, row_key, text};
 use crate::key::{KeyValue, collection_prefix};
 use crate::value::{Attribute, AttributeValue, Attributes, sorted_by_name};
 use std::collections::BTreeSet;
 
-/// Most access keys of a user: the one in use, and the one before it while clients change over.
+/// Maximum access keys per user: the current one, and the previous one during rotation.
 pub const ACCESS_KEYS_MAX: usize = 2;
-/// Most characters of a user's name.
+/// Maximum length of a user name.
 pub const USER_NAME_BYTES_MAX: usize = 64;
-/// Most bytes of a sealed secret.
+/// Maximum size of an encrypted secret.
 pub const SEALED_SECRET_BYTES_MAX: usize = 512;
-/// Most bytes of an access key's id.
+/// Maximum length of an access key id.
 pub const ACCESS_KEY_ID_BYTES_MAX: usize = 128;
 
-/// The access keys of users who may do everything.
+/// The attribute with the access keys of unrestricted users.
 const KEYS: &str = "keys";
-/// The access keys of the others. Programs from before there were rights do not look here, so they know no such user.
-/// Otherwise they would let it do everything.
+/// The attribute with the access keys of restricted users. Versions that predate permissions ignore it, so they reject
+/// these users instead of granting them everything.
 const LIMITED_KEYS: &str = "limited_keys";
 
 /// A user.
@@ -27,13 +27,13 @@ pub struct UserRow {
     pub name: String,
     /// Its access keys, the newest first.
     pub keys: Vec<AccessKeyRow>,
-    /// What it may do.
+    /// Its permissions.
     pub rights: Rights,
-    /// SHA-256 of its pass, which admin endpoints ask for.
+    /// SHA-256 of its password for admin endpoints.
     pub pass: Option<PassHash>,
 }
 
-/// SHA-256 of a pass.
+/// SHA-256 of a password.
 pub type PassHash = [u8; 32];
 
 /// An access key.
@@ -57,7 +57,7 @@ pub fn users_prefix() -> Vec<u8> {
     collection_prefix(&KeyValue::S(USER.to_owned()))
 }
 
-/// Whether a user may be called this: 1 to 64 of `a-z A-Z 0-9 + = , . @ _ -`, as in IAM.
+/// Whether this is a valid user name: 1 to 64 of `a-z A-Z 0-9 + = , . @ _ -`, as in IAM.
 pub fn is_user_name(name: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"+=,.@_-".contains(&byte);
     (1..=USER_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed)
@@ -87,12 +87,12 @@ impl AccessKeyRow {
 }
 
 impl UserRow {
-    /// A user who may do everything, as users may unless something else is said.
+    /// A user with all permissions, the default.
     pub fn new(name: &str, key: AccessKeyRow) -> UserRow {
         UserRow { name: name.to_owned(), keys: vec![key], rights: Rights::All, pass: None }
     }
 
-    /// The row as an item.
+    /// Encodes the row as an item.
     pub fn to_attributes(&self) -> Attributes {
         let keys = AttributeValue::L(self.keys.iter().map(AccessKeyRow::to_value).collect());
         let mut pairs = vec![("pk", text(USER)), ("sk", text(&self.name))];
@@ -109,7 +109,7 @@ impl UserRow {
         pairs.into_iter().collect()
     }
 
-    /// The row that an item holds. Rights that this version does not know are left out: they allow nothing here.
+    /// Decodes the row. Permissions unknown to this version are dropped and grant nothing.
     ///
     /// # Errors
     /// The first attribute that is absent or malformed.
@@ -162,7 +162,7 @@ mod tests {
     fn programs_without_rights_know_no_user_whose_rights_are_limited() {
         let key = AccessKeyRow { id: "a".into(), sealed_secret: vec![1], created_ms: 7 };
         let mut row = UserRow::new("ann", key);
-        // All that those programs read of a user.
+        // The only attribute that those versions read.
         let reads = |row: &UserRow| row.to_attributes().get("keys").is_some();
         assert!(reads(&row));
         row.rights = Rights::parse(["read"]).unwrap();

@@ -4,7 +4,7 @@ use super::{DIGITS_MAX, EXPONENT_MAX, EXPONENT_MIN, Number, NumberError};
 
 /// Decimal places of the least digit that a number may have.
 const LEAST_EXPONENT: i32 = EXPONENT_MIN - DIGITS_MAX as i32 + 1;
-/// Room for every digit of any number and one more for the carry.
+/// Enough for every digit of any number, plus a carry.
 const DIGITS: usize = (EXPONENT_MAX - LEAST_EXPONENT) as usize + 2;
 
 /// The digits of a magnitude, the least first, from [`LEAST_EXPONENT`] up.

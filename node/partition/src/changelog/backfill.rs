@@ -1,7 +1,7 @@
-//! Walks through all items of a partition, a page at a time: for an index that is new, and for what may be due.
+//! Backfill: scans a partition's items page by page, for a new index or for TTL.
 //!
-//! A new index gets items as changes of the feed, made under their latches. So they come before later changes of these
-//! items, and behind earlier ones. A page that is walked twice does no harm.
+//! Items reach a new index as feed changes, written under their latches, so they are ordered with other changes to the
+//! same items. Scanning a page twice is harmless.
 
 use super::ChangeLog;
 use crate::error::{ReadError, WriteError};
@@ -19,37 +19,37 @@ use evenkeel_model::{ItemView, Slot, StoredHeader, TableId};
 use evenkeel_storage::{Page, RangeQuery};
 use std::rc::Rc;
 
-/// Most data that is read at once, by DynamoDB's item sizes.
+/// Maximum data per read, by DynamoDB's item sizes.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
-/// Most bytes that one entry writes, but for one that is larger by itself.
+/// Maximum bytes per entry, unless a single row is larger.
 const ENTRY_BYTES_MAX: usize = 1024 * 1024;
 
 /// Selects rows by their key and applied image.
 type RowFilter<'a> = &'a dyn Fn(&[u8], &[u8]) -> bool;
 
-/// How far a walk has come.
+/// The progress of a backfill.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Walked {
-    /// The least key that it has not seen; nothing if it has ended.
+    /// The first key not yet scanned; `None` when finished.
     pub next: Option<Vec<u8>>,
-    /// How many rows it has looked at.
+    /// The number of rows scanned.
     pub rows: usize,
-    /// Their memory.
+    /// Their size in memory.
     pub bytes: u64,
-    /// Where what it has found stands in the log; 0 if it has found nothing.
+    /// The log slot of its output; 0 if there was none.
     pub slot: Slot,
 }
 
-/// What a walk makes of a row.
+/// The backfill action for a row.
 enum Found {
-    /// The image of a change that brings it to an index.
+    /// The image of a change that adds it to an index.
     Refill(Vec<u8>),
-    /// It is due at some time.
+    /// It has an expiry time.
     Due(Due),
 }
 
 impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
-    /// Takes the next items of a walk, at most so many; yields how far it has come. Chosen when it returns.
+    /// Backfills up to `items_max` more items and returns the progress. Chosen on return.
     ///
     /// # Errors
     /// See [`WriteError`].
@@ -103,7 +103,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         Ok(walked)
     }
 
-    /// Applied rows from a key on, and where to go on behind them. The partition's own rows are left out.
+    /// Applied rows from a key, and the resume key. Skips the partition's system range.
     async fn rows_from(self, from: &[u8], most: usize) -> Result<(Page, Option<Vec<u8>>), ReadError> {
         let (margin, from) = (&self.partition.margin, from.max(&self.partition.row.lower));
         let is_before = from < margin.begin();
@@ -112,7 +112,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             false => (from.max(margin.end()), self.partition.row.upper.as_deref()),
         };
         if upper.is_some_and(|upper| lower >= upper) {
-            // It was split, and the right half goes on.
+            // The partition was split, and the right child continues.
             return Ok((Page { items: Vec::new(), more: false }, None));
         }
         let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
@@ -125,7 +125,8 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         Ok((page, next))
     }
 
-    /// What a walk makes of a row, by the newest duties. A table without any may have names of transactions.
+    /// The backfill action for a row under the newest features. A table without features may still have transaction
+    /// tokens.
     fn found(
         self,
         table: Option<&TableRow>,
@@ -139,7 +140,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         let Some(table) = table else { return Ok(None) };
         let Some(index) = table.duties.global.iter().find(|one| one.table == index) else { return Ok(None) };
         let item = ItemView::parse(image)?;
-        // An item that cannot stand in the index was there before it.
+        // An item with an invalid index key predates the index.
         let Ok(Some(_)) = index.key.values(&index.name, &item) else { return Ok(None) };
         let held = index.held(&table.schema);
         let new = project(&item, held.as_ref());
@@ -156,7 +157,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         Ok(Some(Found::Refill(change.encode())))
     }
 
-    /// When a row is due, if it ever is.
+    /// A row's expiry time, if any.
     fn found_due(
         self,
         table: Option<&TableRow>,
@@ -185,8 +186,7 @@ impl Found {
     }
 }
 
-/// Whether a walk is about rows with such a key: for an index about items, for what may be due also about the names of
-/// transactions behind them.
+/// Whether a backfill covers this key: items for an index, plus their transaction tokens for TTL.
 fn is_wanted(index: TableId, key: &[u8]) -> bool {
     let token = behind_item(&[], Aside::Token, &[]);
     let is_token =

@@ -1,8 +1,7 @@
-//! Partitions of a global index: they take the changes of the table's partitions, each once and in order.
+//! Global index partitions apply the base table's changes exactly once and in order.
 //!
-//! For each feed a cursor says up to where they have it. It is changed in the same entry as the rows. A batch that does
-//! not begin at the cursor comes late, or from somebody who does not know it: it is answered with the cursor, and
-//! changes nothing.
+//! Each feed has a cursor, updated in the same entry as the rows. A batch that does not start at the cursor is late, or
+//! its sender does not know the cursor. It changes nothing, and the response returns the cursor.
 
 use crate::error::{ReadError, WriteError};
 use crate::mistakes;
@@ -19,40 +18,40 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Most cursors that are read from the engine at once.
+/// Maximum cursors per engine read.
 const READ_AT_ONCE: usize = 10_000;
 
-/// What a partition has of the feeds of others, as last proposed in this reign.
+/// A partition's feed cursors, as last proposed in this term.
 #[derive(Default)]
 pub(crate) struct Cursors {
-    /// By feed; nothing until they are read in this reign.
+    /// By feed; `None` until read in this term.
     known: RefCell<Option<BTreeMap<u64, Cursor>>>,
 }
 
-/// What a partition has of a feed.
+/// A partition's position in a feed.
 #[derive(Clone, Copy, Default)]
 struct Cursor {
     /// The last slot.
     upto: Slot,
-    /// The entry that says so; 0 if it was applied when this was read.
+    /// The entry that set it; 0 if that was already applied when it was read.
     at: Slot,
 }
 
-/// Rows that follow from a feed's changes.
+/// Index rows derived from a feed's changes.
 #[derive(Clone, Debug)]
 pub struct Batch<'a> {
     /// The feed.
     pub feed: u64,
-    /// They follow from the changes behind this slot.
+    /// The batch covers the changes after this slot.
     pub after: Slot,
-    /// They do up to this one.
+    /// The last slot covered.
     pub upto: Slot,
-    /// Keys with their items, as `model::encode_item` made them, or nothing for rows that go; each key once.
+    /// Unique keys, each with an item encoded by `model::encode_item`, or `None` for a delete.
     pub rows: Vec<(&'a [u8], Option<&'a [u8]>)>,
 }
 
 impl Cursors {
-    /// Nothing is known when a reign begins.
+    /// Clears the cache at the start of a term.
     pub fn begin_reign(&self) {
         self.known.take();
     }
@@ -61,7 +60,7 @@ impl Cursors {
         self.known.borrow().is_some()
     }
 
-    /// What there is of a feed; nothing if that is not known.
+    /// A feed's cursor, if known.
     fn of(&self, feed: u64) -> Option<Cursor> {
         self.known.borrow().as_ref().map(|known| known.get(&feed).copied().unwrap_or_default())
     }
@@ -97,7 +96,7 @@ component! {
 }
 
 impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
-    /// Takes a batch, if it has everything up to where that begins; yields up to where it has the feed then, durably.
+    /// Applies a batch if it starts at the cursor. Returns the durable cursor.
     ///
     /// # Errors
     /// See [`WriteError`].
@@ -106,7 +105,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         let rows = self.partition.check_all(batch.rows.iter().copied())?;
         self.partition.lead().await?;
         self.partition.retention().spare_room().await?;
-        // A partition that does not know what it is for would lose its cursors in a split.
+        // A partition that does not yet know it belongs to an index would lose its cursors in a split.
         let is_index = self.partition.work.newest().is_some_and(|task| task.table.duties.role == Role::Index);
         if !is_index {
             return Err(Refused::Busy.into());
@@ -130,7 +129,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         Ok(batch.upto)
     }
 
-    /// Proposes the rows of a batch, and in the same entry the cursor behind it.
+    /// Proposes a batch's rows and the new cursor in one entry.
     fn propose_batch(
         self,
         rows: Vec<Checked<'_>>,
@@ -147,8 +146,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         self.partition.propose_all(&all, reign)
     }
 
-    /// Reads the cursors, unless that was done in this reign. It waits until everything is applied that this leader has
-    /// adopted.
+    /// Loads the cursors once per term, after all adopted entries are applied.
     ///
     /// # Errors
     /// See [`WriteError`].
@@ -190,7 +188,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         }
     }
 
-    /// The cursors as last proposed, as rows of another margin.
+    /// The cursors as last proposed, as rows of another system range.
     pub(super) fn cursor_rows(self, margin: &Margin, slot: Slot, timestamp: Timestamp) -> Vec<Operation> {
         if self.errs(mistakes::CURSORS_LOST_IN_SPLIT) {
             return Vec::new();

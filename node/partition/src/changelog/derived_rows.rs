@@ -1,5 +1,5 @@
-//! What follows from a change of an item, in the same entry: rows of local indexes, a change for global indexes and the
-//! stream, and when the item is due.
+//! Rows derived from an item write, in the same entry: local index rows, a change for global indexes and the stream,
+//! and the TTL row.
 
 use super::ChangeLog;
 use super::features::Task;
@@ -20,14 +20,14 @@ use evenkeel_model::{ItemError, ItemView, KeyValue, Slot, StoredHeader, TableId,
 use evenkeel_storage::{Operation, Operations};
 use std::rc::Rc;
 
-/// Rows that follow from a change; without any this takes no memory.
+/// The rows derived from a write. Does not allocate while empty.
 #[derive(Default)]
 pub(crate) struct Consequences {
-    /// Keys with their images, or nothing for rows that go.
+    /// Keys with their images, or `None` for deletes.
     rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// Images of changes, which get the next turns of the feed.
+    /// Images of changes, which get the next feed positions.
     changes: Vec<Vec<u8>>,
-    /// Data of an item's rows in local indexes.
+    /// The data size of an item's local index rows.
     indexed_bytes: u64,
 }
 
@@ -49,7 +49,7 @@ impl<'a> Item<'a> {
         Ok(Item { bytes, view: ItemView::check(bytes)? })
     }
 
-    /// What an index holds of it, encoded and not stamped.
+    /// Its index projection, encoded but not stamped.
     fn held(self, held: &Projection) -> Vec<u8> {
         match projected(held, std::iter::empty()) {
             None => {
@@ -63,13 +63,13 @@ impl<'a> Item<'a> {
     }
 }
 
-/// Puts a row that is no item in its place.
+/// Builds the put of a system row.
 pub(crate) fn put_aside(key: Vec<u8>, image: &[u8], slot: Slot, timestamp: Timestamp) -> Operation {
     let header = StoredHeader::read(image).expect("it was made here");
     Operation::Put { key: Rc::from(key), image: stamped(image, header, slot, timestamp) }
 }
 
-/// The value by which an item stands in a local index; nothing if it is not in there.
+/// An item's sort key value in a local index; `None` if it is not indexed.
 fn sort_value(index: &LocalIndex, item: &ItemView<'_>) -> Result<Option<KeyValue>, IndexFault> {
     let value = index.sort.value_for(&index.name, item)?;
     match value.as_ref().is_some_and(|value| value.size_bytes() > SORT_KEY_BYTES_MAX) {
@@ -83,8 +83,8 @@ pub(crate) fn row_key(index: &LocalIndex, item: &ItemView<'_>, key: &[u8]) -> Op
     local_key(index.id, &sort_value(index, item).ok()??, key)
 }
 
-/// What keeps an item from standing in an index, a wrong type before everything else. What was so before is no fault: the
-/// index may be newer than the item.
+/// Why an item is invalid for an index, with type errors first. A pre-existing violation is ignored, because the index
+/// may be newer than the item.
 fn fault(duties: &Duties, old: Option<ItemView<'_>>, new: ItemView<'_>) -> Option<IndexFault> {
     let local = duties.local.iter().filter_map(|index| {
         let fault = |item: &ItemView<'_>| sort_value(index, item).err();
@@ -114,7 +114,7 @@ fn new_fault(
     (before.as_ref() != Some(&found)).then_some(found)
 }
 
-/// The image of the change that others have to hear of, if it changes anything for them.
+/// The change image for global indexes and the stream, if the write affects them.
 fn change_of(
     task: &Task,
     key: &[u8],
@@ -156,7 +156,7 @@ fn change_of(
 }
 
 impl Consequences {
-    /// Adds them to what an entry changes, behind its items.
+    /// Appends the rows to an entry's operations, after its items.
     pub(crate) fn add_to(self, margin: &Margin, slot: Slot, timestamp: Timestamp, to: &mut Operations) {
         to.extend(self.rows.into_iter().map(|(key, image)| match image {
             Some(image) => put_aside(key, &image, slot, timestamp),
@@ -168,13 +168,13 @@ impl Consequences {
         }));
     }
 
-    /// Takes in what else follows from the same entry.
+    /// Merges in other derived rows of the same entry.
     pub(crate) fn join(&mut self, other: Consequences) {
         self.rows.extend(other.rows);
         self.changes.extend(other.changes);
     }
 
-    /// Takes in changes that somebody else has made.
+    /// Adds prebuilt change images.
     pub(crate) fn add_changes(&mut self, images: Vec<Vec<u8>>) {
         self.changes.extend(images);
     }
@@ -204,7 +204,7 @@ impl Consequences {
         }
     }
 
-    /// An item was due at one time, and is at another.
+    /// Moves an item's TTL row from its old expiry time to the new one.
     fn add_due(
         &mut self,
         margin: &Margin,
@@ -224,10 +224,10 @@ impl Consequences {
 }
 
 impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
-    /// What follows if an item takes the place of another one.
+    /// Derives the rows for replacing an item.
     ///
     /// # Errors
-    /// The item cannot stand in an index of the table, and somebody has asked for it. Otherwise it is left out there.
+    /// A client's item is invalid for an index. For other causes the item is just omitted from that index.
     pub(crate) fn consequences(
         self,
         task: &Task,
@@ -239,7 +239,8 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         self.follow(task, key, old, new, cause, cause != Cause::Request)
     }
 
-    /// The same. An item that was checked before, maybe by other duties, is left out of indexes where it cannot stand.
+    /// The same. An item validated earlier, possibly under other features, is omitted from indexes for which it is
+    /// invalid.
     pub(crate) fn follow(
         self,
         task: &Task,
@@ -281,15 +282,15 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         Ok(found)
     }
 
-    /// Reports an item with a wrong type in the key of an index also if the condition of its write does not hold, as DynamoDB
-    /// does. What an update makes of an item comes behind the condition.
+    /// Reports a wrongly typed index key even if the write's condition fails, as DynamoDB does. The result of an update
+    /// is checked after the condition.
     ///
     /// # Errors
     /// [`WriteError::IndexKey`].
     pub(crate) fn check_types(self, change: Wish<'_>, old: Option<&Image>) -> Result<(), WriteError> {
         let task = self.work.newest().filter(|task| task.has_indexes());
         let (Some(task), Wish::Put(item)) = (task, change) else { return Ok(()) };
-        // Whatever else is wrong comes behind the condition.
+        // Other errors are reported after the condition.
         let Ok(item) = ItemView::check(item) else { return Ok(()) };
         let old = old.map(Item::stored).transpose()?.map(|old| old.view);
         match fault(&task.table.duties, old, item) {
@@ -298,10 +299,10 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         }
     }
 
-    /// Whether there is no room for more with the partition key.
+    /// Whether the key's item collection is full.
     ///
     /// # Errors
-    /// Nobody may write the key now.
+    /// The key cannot be written now.
     pub(crate) async fn is_full_for(self, key: &[u8]) -> Result<bool, WriteError> {
         match self.may_write(key).await {
             Err(WriteError::CollectionFull) => Ok(true),
@@ -309,11 +310,11 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         }
     }
 
-    /// Whether anybody may write this key now: not if the partition belongs to an index, if an index is too far behind, or
-    /// if there is too much data with the partition key.
+    /// Rejects a write if the partition belongs to an index, an index lags too far, or the item collection is full.
     ///
     /// # Errors
-    /// [`WriteError::NotForClients`], [`WriteError::Behind`], [`WriteError::CollectionFull`]; a smaller item may still be
+    /// [`WriteError::NotForClients`], [`WriteError::Behind`], [`WriteError::CollectionFull`]; a smaller item may still
+    /// be
     /// written after the last one.
     async fn may_write(self, key: &[u8]) -> Result<(), WriteError> {
         let Some(task) = self.work.newest() else { return Ok(()) };
@@ -330,7 +331,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             return Err(WriteError::Behind(index.map_or_else(String::new, |index| index.name.clone())));
         }
         let is_large = || self.engine().counts(self.id()).bytes >= COLLECTION_BYTES_MAX;
-        // In memory of its own, because few partitions are that large.
+        // Boxed, because few partitions are that large.
         if !duties.local.is_empty()
             && is_large()
             && Box::pin(self.partition.weigh(key)).await.map_err(WriteError::from_read)?

@@ -1,5 +1,5 @@
-//! What its table has a partition do besides keeping items, as its leader knows: from the newest note in its log, applied
-//! or not. So every entry of a reign says what follows from it by the same rules, whoever led before.
+//! The table features in effect on a leader, from the newest table row in its log, applied or not. Every entry of a
+//! term thus derives its rows by the same rules, regardless of the previous leader.
 
 use super::FeedReport;
 use super::lag::Lag;
@@ -13,11 +13,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// What there is to do in this reign.
+/// The features active in this term.
 #[derive(Default)]
 pub(crate) struct Work {
     newest: RefCell<Option<Rc<Task>>>,
-    /// In memory of its own, because few partitions have one.
+    /// Boxed, because few partitions have one.
     feed: RefCell<Option<Box<Feed>>>,
     /// Changes before this position are trimmed.
     pub(super) trimmed: Cell<Turn>,
@@ -25,33 +25,33 @@ pub(crate) struct Work {
     pub(super) outdated: Cell<Turn>,
 }
 
-/// What a table has its partitions do.
+/// A table's features, prepared for the write path.
 #[derive(Debug)]
 pub struct Task {
     /// The table's row.
     pub table: TableRow,
-    /// The slot of the entry that says so, or a later one.
+    /// The slot of the entry that set them, or a later one.
     pub slot: Slot,
-    /// What each local index holds of an item, the keys included.
+    /// The projection of each local index, including keys.
     pub(crate) local: Vec<Projection>,
-    /// What global indexes together hold of an item, the keys included.
+    /// The union of the global index projections, including keys.
     pub(crate) global: Projection,
-    /// By which attributes global indexes find the row of an item.
+    /// The attributes that form an item's global index keys.
     pub(crate) global_keys: Projection,
 }
 
-/// What a leader knows of its feed, as last proposed.
+/// The leader's feed state, as last proposed.
 #[derive(Default)]
 struct Feed {
-    /// Whether the head was read in this reign.
+    /// Whether the head has been read in this term.
     is_read: bool,
     head: Option<Head>,
-    /// Nothing behind this slot has changes.
+    /// No entry after this slot has changes.
     end: Slot,
     lag: Lag,
 }
 
-/// What is named, as a projection.
+/// A projection of the named attributes.
 fn only<'a>(names: impl IntoIterator<Item = &'a str>) -> Projection {
     Projection::Include(names.into_iter().map(str::to_owned).collect())
 }
@@ -65,7 +65,7 @@ fn key_of(index: &GlobalIndex) -> impl Iterator<Item = &str> {
 }
 
 impl Task {
-    /// Prepares what each change of an item needs.
+    /// Precomputes what each item write needs.
     pub(crate) fn new(table: TableRow, slot: Slot) -> Task {
         let (schema, duties) = (&table.schema, &table.duties);
         let own = || names([&schema.partition].into_iter().chain(&schema.sort));
@@ -88,13 +88,13 @@ impl Task {
         stream.map_or(0, |stream| stream.since)
     }
 
-    /// Whether items must suit an index.
+    /// Whether items must be validated against an index.
     pub(crate) fn has_indexes(&self) -> bool {
         let duties = &self.table.duties;
         !duties.local.is_empty() || duties.followed().next().is_some()
     }
 
-    /// Whether anything follows from changes of items.
+    /// Whether item writes have derived rows.
     pub(crate) fn has_consequences(&self) -> bool {
         self.has_indexes() || self.stream() > 0 || self.table.duties.expiry.is_some()
     }
@@ -117,23 +117,23 @@ impl Feed {
 }
 
 impl Work {
-    /// Whether there is anything to do.
+    /// Whether the table has any features.
     pub fn is_any(&self) -> bool {
         self.newest.borrow().is_some()
     }
 
-    /// Whether something follows from changes of items, so that a write has to know the item before. A table may have had an
-    /// index once.
+    /// Whether item writes have derived rows and so must read the old item. A table may no longer have its former
+    /// indexes.
     pub fn follows_items(&self) -> bool {
         self.newest.borrow().as_deref().is_some_and(Task::has_consequences)
     }
 
-    /// By which each entry is made that is proposed from now on.
+    /// The features that apply to new proposals.
     pub fn newest(&self) -> Option<Rc<Task>> {
         self.newest.borrow().clone()
     }
 
-    /// A reign begins; `newest` is what the log says last, and where. `end` is the slot of the log's last entry.
+    /// Starts a term. `newest` is the last table row in the log with its slot, and `end` is the log's last slot.
     pub fn begin_reign(&self, newest: Option<(Slot, Rc<KnownTable>)>, end: Slot) {
         self.feed.replace(newest.is_some().then(|| Box::new(Feed { end, ..Feed::default() })));
         self.newest.replace(None);
@@ -142,7 +142,7 @@ impl Work {
         }
     }
 
-    /// Acts by another row from now on.
+    /// Switches to a new table row.
     pub(crate) fn set(&self, task: Task) {
         if !task.is_of_index() {
             let followed = task.table.duties.followed().map(|index| index.table);
@@ -155,29 +155,29 @@ impl Work {
         act(self.feed.borrow_mut().get_or_insert_default())
     }
 
-    /// The head as last proposed, if there is one; nothing before it was read in this reign.
+    /// The head as last proposed, if any. `None` until it is read in this term.
     pub(crate) fn head(&self) -> Option<Option<Head>> {
         let feed = self.feed.borrow();
         feed.as_ref().filter(|feed| feed.is_read).map(|feed| feed.head.clone())
     }
 
-    /// Takes note of the head that is proposed.
+    /// Records the proposed head.
     pub(crate) fn set_head(&self, head: Option<Head>) {
         self.with_feed(|feed| (feed.is_read, feed.head) = (true, head));
     }
 
-    /// What there is to say of the feed, if there is one; nothing before its head was read in this reign.
+    /// The feed report, if there is a feed. `None` until the head is read in this term.
     pub(crate) fn report(&self) -> Option<Option<FeedReport>> {
         let feed = self.feed.borrow();
         feed.as_ref().filter(|feed| feed.is_read).map(|feed| feed.report())
     }
 
-    /// Where the last changes are.
+    /// The slot of the last changes.
     pub(super) fn feed_end(&self) -> Slot {
         self.feed.borrow().as_ref().map_or(Slot(0), |feed| feed.end)
     }
 
-    /// An entry is proposed with changes of so many bytes.
+    /// Records a proposed entry with `bytes` of changes.
     pub(crate) fn note_changes(&self, slot: Slot, bytes: u64, now_ns: u64) {
         self.with_feed(|feed| {
             feed.end = slot;
@@ -185,12 +185,12 @@ impl Work {
         });
     }
 
-    /// An index has everything up to a slot.
+    /// Records that an index has all changes up to a slot.
     pub(super) fn note_sent(&self, index: TableId, upto: Slot, unsent_bytes: u64) {
         self.with_feed(|feed| feed.lag.reach(index, upto, unsent_bytes));
     }
 
-    /// An index that lacks too much, if there is one.
+    /// An index that lags too far, if any.
     pub(crate) fn behind(&self, now_ns: impl FnOnce() -> u64) -> Option<TableId> {
         self.feed.borrow().as_ref().and_then(|feed| feed.lag.behind(now_ns))
     }

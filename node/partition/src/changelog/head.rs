@@ -1,13 +1,13 @@
-//! How the head of a feed changes: when the table has something else to do, and when the partition is split.
+//! Updates of the feed head when table features change or the partition splits.
 
 use evenkeel_model::catalogue::{Duties, PartitionRow, PlannedSplit};
 use evenkeel_model::changes::{Head, Origin, Sent, StreamShard, Walk};
 use evenkeel_model::{PartitionId, Slot, TableId, Timestamp};
 
-/// Stands in a walk for everything that may be due, in place of an index.
+/// The pseudo index id of the TTL backfill.
 const DUE: TableId = TableId(0);
 
-/// Where and when an entry is made.
+/// An entry's slot and time.
 #[derive(Clone, Copy)]
 pub(crate) struct Made {
     pub slot: Slot,
@@ -15,7 +15,7 @@ pub(crate) struct Made {
 }
 
 impl Made {
-    /// A shard that begins behind the entry.
+    /// A stream shard that starts after the entry.
     fn shard(self, partition: PartitionId, parent: Option<PartitionId>) -> StreamShard {
         let began_ms = self.timestamp.0 / 1_000_000;
         StreamShard { partition, parent, begins: self.slot, ends: None, began_ms }
@@ -31,7 +31,7 @@ fn end_shards(head: &mut Head, slot: Slot) {
     head.shards.iter_mut().for_each(|shard| shard.ends = shard.ends.or(Some(slot)));
 }
 
-/// The head behind the entry in which a partition gets other duties; nothing if it has no feed.
+/// The head after an entry that changes the table features. `None` without a feed.
 pub(crate) fn renewed(
     head: Option<Head>,
     own: &PartitionRow,
@@ -67,8 +67,8 @@ pub(crate) fn renewed(
     Some(head)
 }
 
-/// The heads of both halves, behind the last entry of a partition. If it `has_due` rows, they stay in the left half, and the
-/// right one makes its own.
+/// The heads of both children after a split. With `has_due`, the TTL rows stay in the left child and the right one
+/// backfills its own.
 pub(crate) fn parted(
     head: Option<Head>,
     own: &PartitionRow,

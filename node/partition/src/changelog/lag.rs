@@ -1,24 +1,24 @@
-//! How far global indexes are behind a partition, by the changes that they lack. Its writers wait for the slowest one, so
-//! that no more is kept for it than a limit.
+//! Tracks how far global indexes lag behind a partition. Writes are throttled for the slowest, which bounds the
+//! retained changes.
 
 use evenkeel_model::{Slot, TableId};
 use std::collections::VecDeque;
 
-/// Changes that an index may lack before writes are refused, in bytes.
+/// Writes are rejected once an index lags by this many bytes.
 const LACKING_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// An index may lack changes for this long before writes are refused, unless these are few.
+/// Writes are rejected once an index lags by this long, unless its backlog is small.
 const LATE_AFTER_NS: u64 = 300_000_000_000;
-/// The feed is measured in steps of so many bytes. What is less counts as few.
+/// The granularity of feed measurements. A backlog below this counts as small.
 const STEP_BYTES: u64 = 1024 * 1024;
-/// Steps that are known at the same time. By then writes are refused; only what needs no permission goes on.
+/// Maximum steps tracked. By then writes are rejected, except those exempt from throttling.
 const STEPS_MAX: usize = 4 * (LACKING_BYTES_MAX / STEP_BYTES) as usize;
 
-/// What has been written in this reign, and what indexes have of it.
+/// The changes written in this term, and each index's progress.
 #[derive(Default)]
 pub(crate) struct Lag {
     /// Bytes of all changes.
     bytes: u64,
-    /// Where the feed had grown by a step, oldest first. Those that all indexes have are forgotten.
+    /// Step boundaries, oldest first. Those that all indexes have passed are dropped.
     steps: VecDeque<Step>,
     /// Bytes of all changes at the last step.
     stepped_bytes: u64,
@@ -35,18 +35,18 @@ struct Step {
     at_ns: u64,
 }
 
-/// What an index has.
+/// An index's progress.
 struct Reached {
     index: TableId,
     upto: Slot,
     /// Bytes of all changes up to the last step that it has, or of all if it has everything.
     bytes: u64,
-    /// What it lacks by the word of whoever sends it.
+    /// Its unsent bytes, as reported by its propagator.
     unsent_bytes: u64,
 }
 
 impl Lag {
-    /// From now on these indexes count.
+    /// Sets the indexes to track.
     pub fn follow(&mut self, indexes: impl Iterator<Item = TableId>) {
         let (mut known, bytes) = (std::mem::take(&mut self.indexes), self.bytes);
         let next = indexes.map(|index| match known.iter().position(|known| known.index == index) {
@@ -56,7 +56,7 @@ impl Lag {
         self.indexes = next.collect();
     }
 
-    /// An entry has changes of so many bytes.
+    /// Records an entry with `bytes` of changes.
     pub fn grow(&mut self, slot: Slot, bytes: u64, now_ns: u64) {
         if self.indexes.is_empty() {
             return;
@@ -69,12 +69,12 @@ impl Lag {
         }
     }
 
-    /// An index has everything up to a slot.
+    /// Records that an index has all changes up to a slot.
     pub fn reach(&mut self, index: TableId, upto: Slot, unsent_bytes: u64) {
         let Some(reached) = self.indexes.iter_mut().find(|reached| reached.index == index) else { return };
         (reached.upto, reached.unsent_bytes) = (reached.upto.max(upto), unsent_bytes);
         if upto >= self.end {
-            // Not all of it may be in steps.
+            // The steps may not cover the latest bytes.
             reached.bytes = self.bytes;
         } else if let Some(step) = self.steps.iter().rev().find(|step| step.slot <= upto) {
             reached.bytes = reached.bytes.max(step.bytes);
@@ -84,13 +84,13 @@ impl Lag {
         while self.steps.pop_front_if(|step| step.slot <= all_have).is_some() {}
     }
 
-    /// Up to where an index is known to have everything.
+    /// An index's last known cursor.
     pub fn upto(&self, index: TableId) -> Slot {
         let reached = self.indexes.iter().find(|reached| reached.index == index);
         reached.map_or(Slot(0), |reached| reached.upto)
     }
 
-    /// An index that lacks too much, if there is one.
+    /// An index that lags too far, if any.
     pub fn behind(&self, now_ns: impl FnOnce() -> u64) -> Option<TableId> {
         let oldest = self.steps.front();
         let late = oldest.filter(|step| now_ns().saturating_sub(step.at_ns) >= LATE_AFTER_NS);

@@ -1,4 +1,4 @@
-//! What whoever sees to a partition has to know of it, and what it is told.
+//! The partition's interface to its background workers.
 
 use super::ChangeLog;
 use evenkeel_host::{Disk, Runtime};
@@ -6,11 +6,10 @@ use evenkeel_model::catalogue::duties::Role;
 use evenkeel_model::changes::Turn;
 
 impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
-    /// Waits until nobody has to see to this partition in this reign any more by this version of its table's row: the
-    /// reign is over, there is a newer row, or there is nothing to do but to answer. Whatever begins later is a new
-    /// errand.
+    /// Waits until the workers for this term and table row version should stop: the term has ended, the row is
+    /// superseded, or no background work is left. Later work is queued as a new item.
     pub async fn until_seen_to(self, reign: u64, version: u64) {
-        // Before all of this is applied, it may say more than is known here.
+        // Unapplied adopted entries may still add work.
         let adopted = self.partition.group.borrow().replica.end().slot;
         let is_done = || {
             let known = self.work.newest().map_or(0, |task| task.table.version);
@@ -26,17 +25,17 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         has_duties || self.partition.group.borrow().meta.kept.needs_tending()
     }
 
-    /// Before this turn there are no changes any more, as far as is known here.
+    /// All changes before this position are known to be trimmed.
     pub fn changes_begin(self) -> Turn {
         self.work.trimmed.get()
     }
 
-    /// Whoever has read the records of the table's stream up to this turn has missed none, as far as is known here.
+    /// A stream reader that has reached this position has missed no records, as far as is known here.
     pub fn records_begin(self) -> Turn {
         self.work.outdated.get()
     }
 
-    /// Takes note that changes before a turn are gone for good, among them records of the table's stream before `records`.
+    /// Records that changes before `before` are trimmed, including stream records before `records`.
     pub fn note_trimmed(self, before: Turn, records: Turn) {
         assert!(records <= before, "stream records expire only with their changes");
         self.work.trimmed.set(self.work.trimmed.get().max(before));

@@ -1,8 +1,8 @@
-//! Little-endian integers and lengths: what the notes and states in the log are made of.
+//! Little-endian encoding primitives for entry metadata and replica state.
 
 use evenkeel_storage::NoteBytes;
 
-/// Collects bytes. As long as they are few, they take no memory of their own.
+/// A byte buffer that stays inline while small.
 #[derive(Default)]
 pub(crate) struct Writer {
     pub bytes: NoteBytes,
@@ -33,19 +33,19 @@ impl Writer {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Bytes behind their length.
+    /// Writes length-prefixed bytes.
     pub fn counted(&mut self, bytes: &[u8]) {
         self.u32(u32::try_from(bytes.len()).expect("notes are smaller than 4 GiB"));
         self.raw(bytes);
     }
 
-    /// A number that may not be there, behind a byte that says whether it is.
+    /// Writes a presence byte and an optional number.
     pub fn number(&mut self, value: Option<u64>) {
         self.u8(value.is_some().into());
         self.u64(value.unwrap_or_default());
     }
 
-    /// Bytes that may not be there, behind their length plus one.
+    /// Writes optional bytes, prefixed with their length plus one.
     pub fn optional(&mut self, bytes: Option<&[u8]>) {
         let length = bytes.map_or(0, |bytes| bytes.len() + 1);
         self.u32(u32::try_from(length).expect("items are smaller than 4 GiB"));
@@ -53,7 +53,7 @@ impl Writer {
     }
 }
 
-/// Takes bytes apart; yields nothing once they end too early.
+/// A decoder that returns `None` on truncated input.
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
 }

@@ -1,14 +1,13 @@
-//! What a group's log says besides members, outcomes and settings: what its table has partitions do, and whether
-//! transactions have left something there.
+//! The replicated feature state: table features and transaction state.
 //!
-//! As with settings, all copies take this from the same entries. The last note of each kind counts.
+//! As with settings, all replicas derive it from the same entries. The last entry metadata of each kind wins.
 //!
 //! ```text
-//! table      the row of the partition's table without tags, as a stored item, behind its length u32
-//! standing   how many items wait for the decision of a transaction behind this entry u32; u8 1 if there may be names of
-//!            transactions, or 0; if the entry commits items that waited, when that was decided u64, or 0
-//! state      nothing if there is nothing to say; else version u8, standing without the last part, table as above but for
-//!            its length + 1, or 0
+//! table          length u32, then the table row without tags, as a stored item
+//! transactions   prepared items after this entry u32; u8 1 if there may be transaction tokens, or 0;
+//!                decision time u64 if the entry commits prepared items, or 0
+//! state          omitted if empty; else version u8, transactions without the last field, table as above but with
+//!                length + 1, or 0
 //! ```
 
 use crate::error::RowFault;
@@ -21,23 +20,23 @@ use std::rc::Rc;
 
 const VERSION: u8 = 1;
 
-/// What a member knows of this, as of the last applied entry.
+/// The feature state as of the last applied entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Kept {
-    /// Its table, if that has anything to do besides keeping items.
+    /// The table row, if the table has features.
     pub table: Option<Rc<KnownTable>>,
     pub standing: Standing,
 }
 
-/// What transactions have left in a partition.
+/// A partition's transaction state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Standing {
-    /// How many items wait for a decision.
+    /// The number of prepared items.
     pub prepared: u32,
-    /// Whether there may be names of transactions.
+    /// Whether there may be transaction tokens.
     pub has_tokens: bool,
-    /// Of an entry that commits items which waited: when that was decided. A restore to a time has all entries of a
-    /// transaction or none, by this and not by their own times. Only notes have it.
+    /// The decision time, if the entry commits prepared items. A point-in-time restore uses it instead of the entry's
+    /// time, so that it includes all of a transaction or none. Stored only in entry metadata.
     pub decided: Timestamp,
 }
 
@@ -74,23 +73,23 @@ impl Standing {
 }
 
 impl Kept {
-    /// Whether there is nothing to say.
+    /// Whether the state is empty.
     pub fn is_none(&self) -> bool {
         *self == Kept::default()
     }
 
-    /// Whether a leader has something to see to besides answering.
+    /// Whether a leader must run background workers.
     pub fn needs_tending(&self) -> bool {
         let has_duties = |table: &KnownTable| table.row.duties.role != Role::Index;
         self.standing.is_any() || self.table.as_deref().is_some_and(has_duties)
     }
 
-    /// What a half of the partition begins with. Nothing waits for a decision when a partition is split.
+    /// The initial state of a child partition. Nothing is prepared at a split.
     pub fn for_half(&self) -> Kept {
         Kept { table: self.table.clone(), standing: Standing { prepared: 0, ..self.standing } }
     }
 
-    /// Takes in what an entry says; yields whether a leader has got something to see to.
+    /// Applies an entry's metadata. Returns whether the leader has new background work.
     pub fn pass(&mut self, note: &Note<'_>) -> bool {
         let needed_it = self.needs_tending();
         match note {
@@ -106,7 +105,7 @@ impl Kept {
         !needed_it && self.needs_tending()
     }
 
-    /// Writes it behind the settings of a state. Programs that do not know it stop reading before.
+    /// Appends it after the settings in an encoded state. Older releases stop reading before it.
     pub fn write(&self, to: &mut Writer) {
         if !self.is_none() {
             to.u8(VERSION);

@@ -1,12 +1,12 @@
-//! Who is where: members of a group, the cores they live on, and how both are written down.
+//! Group membership with shard addresses, and its encoding.
 //!
-//! A group's durable facts are in its log: the charter in the record that creates the partition, the members in each
-//! swap and at the beginning of a log. The bytes are frozen by tests.
+//! It is stored in the group's log: the bootstrap record where the partition is created, and the membership in each
+//! swap and at the start of a log. Tests freeze the bytes.
 //!
 //! ```text
-//! membership   version u32, greatest reserved number u32, count u32, then for each member:
-//!              number u32, kind u8 (1 storage, 2 log), 0, shard u16, node u32
-//! charter      format 1 u32, own number u32, own kind u32, membership of the founders, catalogue row
+//! membership   version u32, highest reserved id u32, count u32, then for each member:
+//!              id u32, kind u8 (1 storage, 2 log), 0, shard u16, node u32
+//! bootstrap    format 1 u32, own id u32, own kind u32, initial membership, catalogue row
 //! ```
 
 use crate::format::bytes::{Reader, Writer};
@@ -15,16 +15,16 @@ use evenkeel_paxos::{Configuration, MEMBERS_MAX, Member, MemberId, MemberKind};
 
 const CHARTER_FORMAT: u32 = 1;
 
-/// The members of a group between two swaps, and where they live: what a redirect carries.
+/// A group's members between two swaps, with their addresses. Redirects carry it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
     /// The members.
     pub configuration: Configuration,
-    /// Where they live, in their order.
+    /// Their addresses, in the same order.
     pub places: Vec<Place>,
 }
 
-/// What a replica is told when it is created, and reads back after each start.
+/// A replica's bootstrap record, written at creation and read at each restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Charter {
     pub member: Member,
@@ -46,7 +46,7 @@ impl Membership {
         }
     }
 
-    /// The members with their places.
+    /// The members with their addresses.
     pub fn seats(&self) -> impl Iterator<Item = Seat> + '_ {
         let seat = |(Member { id, kind }, &place): (Member, &Place)| Seat { member: id, kind, place };
         self.configuration.members().zip(&self.places).map(seat)

@@ -1,8 +1,8 @@
-//! What an entry of a group's log says besides what it changes.
+//! Entry metadata: what a log entry carries besides its operations.
 //!
-//! A note has a kind and the version of its form, a byte each, and then its bytes, frozen by tests. Programs up to
-//! commit 5fe4256 wrote notes without these two bytes, and their logs are still read: there a lasting note holds
-//! members, the four bytes `mark` are a mark, and anything else is a token.
+//! It is a kind byte, a format version byte and a payload, frozen by tests. Releases up to commit 5fe4256 omitted the
+//! two header bytes, and their logs remain readable: there, lasting metadata is a membership, the four bytes `mark` are
+//! a consistency point, and anything else is a token.
 
 use crate::format::bytes::{Reader, Writer};
 use crate::format::features::{KnownTable, Standing};
@@ -28,26 +28,26 @@ const STANDING: u8 = 7;
 
 const MARK_WITHOUT_KIND: &[u8] = b"mark";
 
-/// What an entry says.
+/// The metadata of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Note<'a> {
-    /// The members from here on, and where they live.
+    /// The new membership, with addresses.
     Members(Membership),
-    /// The token of a write, and what its answer must contain.
+    /// A write's token, and what its response must contain.
     Token(TokenNote<'a>),
-    /// A merge must end here.
+    /// A consistency point: a flush must end here.
     Mark,
     /// The settings of the table from here on.
     Settings(PartitionSettings),
-    /// The log ends here, and the partition goes on in its halves.
+    /// The log ends here, and the child partitions take over.
     Split(Box<Split>),
-    /// What the table has partitions do from here on.
+    /// The table features from here on.
     Table(Rc<KnownTable>),
-    /// What transactions have left behind this entry.
+    /// The transaction state after this entry.
     Standing(Standing),
 }
 
-/// A note that this program cannot read, because a newer one wrote it.
+/// Entry metadata from a newer release, which this one cannot read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("entry metadata of kind {kind}, version {version} requires a newer version of Evenkeel")]
 pub(crate) struct UnknownNote {
@@ -56,7 +56,7 @@ pub(crate) struct UnknownNote {
 }
 
 impl<'a> Note<'a> {
-    /// An entry with this note; the caller fills in its slot, time and changes.
+    /// An entry with this metadata. The caller fills in its slot, time and operations.
     pub fn entry(&self) -> Entry {
         let mut to = Writer::default();
         match self {
@@ -95,7 +95,7 @@ impl<'a> Note<'a> {
         }
     }
 
-    /// What an entry says, if it says anything.
+    /// Decodes an entry's metadata, if any.
     pub fn of(entry: &'a Entry) -> Result<Option<Note<'a>>, UnknownNote> {
         let (kind, version, bytes) = match &entry.note[..] {
             [] => return Ok(None),
@@ -122,7 +122,7 @@ impl<'a> Note<'a> {
         note.filter(|_| from.is_empty()).map(Some).ok_or(UnknownNote { kind, version })
     }
 
-    /// The members that an entry brings, if it does.
+    /// The membership in an entry, if any.
     pub fn members(entry: &'a Entry) -> Option<Membership> {
         match Note::of(entry) {
             Ok(Some(Note::Members(members))) => Some(members),
@@ -130,7 +130,7 @@ impl<'a> Note<'a> {
         }
     }
 
-    /// The split that an entry makes, if it does.
+    /// The split in an entry, if any.
     pub fn split(entry: &'a Entry) -> Option<Box<Split>> {
         match Note::of(entry) {
             Ok(Some(Note::Split(split))) => Some(split),
@@ -138,7 +138,7 @@ impl<'a> Note<'a> {
         }
     }
 
-    /// The settings that an entry brings, if it does.
+    /// The settings in an entry, if any.
     pub fn settings(entry: &'a Entry) -> Option<PartitionSettings> {
         match Note::of(entry) {
             Ok(Some(Note::Settings(settings))) => Some(settings),
@@ -173,7 +173,7 @@ mod tests {
         PartitionSettings { version: 0x21, throughput, ..PartitionSettings::default() }
     }
 
-    /// The rows of the halves of a partition with these members.
+    /// The child rows of a partition with these members.
     fn halves() -> [PartitionRow; 2] {
         let seats: Vec<Seat> = members().seats().collect();
         let whole = PartitionRow { id: PartitionId(9), ..PartitionRow::catalogue(seats.clone()) };

@@ -1,15 +1,15 @@
-//! Groups of a core that want to be told when a time has come.
+//! The timer queue of a core's groups.
 
 use evenkeel_model::PartitionId;
 use evenkeel_paxos::Time;
 use std::collections::BTreeSet;
 
-/// When groups want to be told the time, in order. Each has one time at most.
+/// Deadlines in order, at most one per group.
 #[derive(Default)]
 pub(crate) struct Alarms(BTreeSet<(Time, PartitionId)>);
 
 impl Alarms {
-    /// Sets a group's time to `at`, in place of the one it had set to `before`.
+    /// Moves a group's deadline from `before` to `at`.
     pub fn set(&mut self, id: PartitionId, before: Option<Time>, at: Option<Time>) {
         if let Some(before) = before {
             self.0.remove(&(before, id));
@@ -17,12 +17,12 @@ impl Alarms {
         self.0.extend(at.map(|at| (at, id)));
     }
 
-    /// When the first one wants to be told.
+    /// The earliest deadline.
     pub fn next(&self) -> Option<Time> {
         self.0.first().map(|&(at, _)| at)
     }
 
-    /// Takes out some of the groups whose time has come.
+    /// Removes and returns up to `most` groups that are due.
     pub fn take(&mut self, now: Time, most: usize) -> Vec<PartitionId> {
         let mut due = Vec::new();
         while due.len() < most && self.next().is_some_and(|at| at <= now) {

@@ -1,17 +1,17 @@
-//! Whether the clock that leases run on has counted all the time that passed.
+//! Detects time missed by the lease clock.
 //!
-//! When a hypervisor pauses a virtual machine, its clock may stand still, while other machines wait the lease out and
-//! elect another leader. The processor's counter often goes on meanwhile. So both clocks are read whenever a lease is
-//! asked for. If they have moved apart, every lease granted before is void.
+//! When a hypervisor pauses a VM, its clock may stop while other machines wait out the lease and elect a new leader.
+//! The CPU's cycle counter often keeps running. Each lease check therefore reads both clocks. If they have diverged,
+//! all earlier leases are void.
 
 use std::cell::Cell;
 
-/// How far the clocks may move apart in each [stretch](STRETCH_NS). A lease spans so few stretches that the sum stays
-/// below the margin its givers allow.
+/// Allowed divergence per comparison window. A lease spans few windows, so the total stays below the grantors' safety
+/// margin.
 const APART_NS: u64 = 1_000_000;
-/// They may also differ by one part in this many of the time passed, which is more than clocks are corrected by.
+/// They may also diverge by 1/N of the elapsed time, which exceeds any clock slewing.
 const RATE_SHARE: u64 = 500;
-/// After this time the comparison starts afresh from the clocks' present readings.
+/// The comparison window, after which both readings are reset.
 const STRETCH_NS: u64 = 150_000_000;
 /// The second clock's rate is measured for at least this long before the clocks are compared.
 const MEASURED_NS: u64 = 20_000_000;
@@ -24,7 +24,7 @@ pub(crate) struct Clocks {
     /// Since when they are compared.
     begun: Cell<Reading>,
     ns_per_tick: Cell<Option<f64>>,
-    /// Whether they had moved apart at the last comparison.
+    /// Whether they had diverged at the last comparison.
     moved_apart: Cell<bool>,
 }
 
@@ -45,7 +45,7 @@ impl Clocks {
         }
     }
 
-    /// Whether the clocks have gone on together since they were read last.
+    /// Whether the clocks have advanced equally since the last reading.
     pub fn agree(&self, (now_ns, ticks): (u64, u64)) -> bool {
         let (begun, now) = (self.begun.get(), Reading { now_ns, ticks });
         let passed_ns = now_ns.saturating_sub(begun.now_ns);
@@ -92,7 +92,7 @@ mod tests {
             Machine { clocks: Clocks::new((5, 77)), now_ns: 5, ticks: 77 }
         }
 
-        /// Both go on; the second has `ticks_per_us`.
+        /// Advances both clocks, the second at `ticks_per_us`.
         fn agrees_after(&mut self, passed_ns: u64, ticks_per_us: u64) -> bool {
             self.now_ns += passed_ns;
             self.ticks += passed_ns / 1000 * ticks_per_us;

@@ -1,28 +1,27 @@
-//! Which groups of a core look for a leader at the same time.
+//! Limits a core's concurrent elections.
 //!
-//! After a start thousands of groups have no leader. If all stood for election at once, each answer would arrive after
-//! its asker had stopped waiting, all would ask again, and that would never end. So only some begin; the others follow
-//! when those have a leader. Groups in which this member has the first place go first, so that members of one group do
-//! not compete. Groups that hear of too few members to elect anybody go last. The catalogue's group never waits,
-//! because everybody waits for it.
+//! After a restart thousands of groups have no leader. If all ran elections at once, every response would arrive after
+//! its timeout and all would retry forever. So only a few start, and the rest follow as those finish. Groups in which
+//! this member ranks first go first, so that members of one group do not compete. Groups without a reachable quorum go
+//! last. The catalogue never waits, because everything depends on it.
 
 use evenkeel_model::PartitionId;
 use evenkeel_paxos::Time;
 use std::collections::{BTreeSet, HashMap};
 
-/// Elections under way.
+/// Maximum concurrent elections.
 const ELECTIONS_AT_ONCE: usize = 32;
-/// At most this many of them by groups that hear of too few members, because those take long.
+/// The limit for groups without a reachable quorum, whose elections take long.
 const HOPELESS_AT_ONCE: usize = ELECTIONS_AT_ONCE / 4;
-/// After this time an election no longer holds up others, however it stands.
+/// After this timeout an election no longer blocks others.
 const PATIENCE_NS: u64 = 500_000_000;
 
-/// A group that wants to elect a leader; the lesser one begins earlier.
+/// A group waiting to run an election. Lower values start first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Seeker {
-    /// Too few other members are heard of.
+    /// Too few other members are reachable.
     pub is_hopeless: bool,
-    /// The place of this member in the group.
+    /// This member's rank in the group.
     pub place: usize,
     pub id: PartitionId,
 }
@@ -30,13 +29,13 @@ pub(crate) struct Seeker {
 /// The groups without a leader.
 #[derive(Default)]
 pub(crate) struct Elections {
-    /// The elections that have begun, and until when others wait for them.
+    /// Running elections, and until when each blocks others.
     under_way: HashMap<PartitionId, Time>,
     waiting: BTreeSet<Seeker>,
 }
 
 impl Elections {
-    /// Whether a group may go on with its election. If not, [`Elections::begin`] names it when its turn comes.
+    /// Whether a group may proceed with its election. If not, [`Elections::begin`] returns it later.
     pub fn may_go_on(&mut self, seeker: Seeker) -> bool {
         let may = seeker.id == PartitionId::CATALOGUE || self.under_way.contains_key(&seeker.id);
         if !may {
@@ -45,13 +44,13 @@ impl Elections {
         may
     }
 
-    /// Another core is heard of: groups that seemed hopeless may have a chance now.
+    /// Another core has become reachable, so more groups may have a quorum.
     pub fn hope(&mut self) {
         let waiting = std::mem::take(&mut self.waiting).into_iter();
         self.waiting = waiting.map(|seeker| Seeker { is_hopeless: false, ..seeker }).collect();
     }
 
-    /// A group no longer looks for a leader; yields whether another one may be waiting for its place.
+    /// Ends a group's election. Returns whether another group may be waiting.
     pub fn end(&mut self, id: PartitionId) -> bool {
         !self.under_way.is_empty() && self.under_way.remove(&id).is_some() && !self.waiting.is_empty()
     }
@@ -71,13 +70,13 @@ impl Elections {
         begun
     }
 
-    /// When the next group may begin; nothing if none wants to.
+    /// When the next election may start; `None` if no group is waiting.
     pub fn due(&self) -> Option<Time> {
         let earliest = || self.under_way.values().copied().min().unwrap_or_default();
         (!self.waiting.is_empty()).then(|| if self.is_free() { Time::default() } else { earliest() })
     }
 
-    /// Whether there is room for the first group that waits.
+    /// Whether the limits admit the first waiting group.
     fn is_free(&self) -> bool {
         let is_hopeless = self.waiting.first().is_some_and(|seeker| seeker.is_hopeless);
         self.under_way.len() < if is_hopeless { HOPELESS_AT_ONCE } else { ELECTIONS_AT_ONCE }

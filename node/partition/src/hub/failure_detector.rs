@@ -1,58 +1,57 @@
-//! How the cores that share groups with this one are doing, and this one itself.
+//! The failure detector for this core and its peers.
 //!
-//! A core that is gone says nothing, and that is easily noticed. A sick one is worse: its disk has become slow, its
-//! link loses much, or its process stops now and then. So once in each period of support, leaders look whether others
-//! keep up. A core is *sick* if it keeps lagging behind what is chosen without it, or stumbles again and again. Others
-//! then do its work, until it is *steady*. The more often it has stumbled, the longer that takes, so that a node that
-//! comes and goes does not move data to and fro.
+//! A dead core sends nothing and is easy to detect. A gray failure is harder: a slow disk, a lossy link or a pausing
+//! process. So once per heartbeat period, leaders check whether their followers keep up. A core is *degraded* if it
+//! persistently lags the chosen slot or has repeated outages. Other cores then take over its work until it is *stable*.
+//! That takes longer with each outage, so a flapping node does not move data back and forth.
 //!
-//! This module measures. It knows no groups, and time is an argument.
+//! This module only measures. It knows no groups, and time is an argument.
 
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::Time;
 use std::collections::{BTreeSet, HashMap};
 
-/// A core that has not been heard for this many periods of support has stumbled: by then its leases are over.
+/// This many missed heartbeat periods count as an outage: by then the core's leases have expired.
 const PERIODS_MISSED: u64 = 5;
-/// This core has heard nobody, if it has done nothing for this many periods.
+/// This core counts as stalled, and unable to receive, after this many periods without running.
 const PERIODS_STALLED: u64 = 2;
 /// A core lags if it was behind in more than half of about this many rounds.
 const ROUNDS: f32 = 100.0;
-/// After this time, a third of the stumbles still counts.
+/// The outage count decays to about a third in this time.
 const STUMBLES_KEPT_NS: f32 = 600e9;
-/// With so many stumbles a core is sick, if the last one was a moment ago.
+/// A core with this many outages is degraded, if the last was recent.
 const STUMBLES_MAX: f32 = 3.5;
-/// How long a moment is.
+/// How long an outage counts as recent.
 const MOMENT_NS: u64 = 30_000_000_000;
-/// What lagging for long counts, in stumbles.
+/// The weight of persistent lag, in outages.
 const LAG_WEIGHT: f32 = 4.0;
-/// A core that has never stumbled must have been well for this long to be called steady. Each stumble doubles it.
+/// How long a core without outages must be healthy to count as stable. Each outage doubles it.
 const REST_NS: u64 = 1_500_000_000;
-/// Longest such time.
+/// Upper limit of that time.
 const REST_NS_MAX: u64 = 300_000_000_000;
 
-/// What is known of one core.
+/// The health of one core.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pulse {
-    /// When it was heard last.
+    /// Its last heartbeat.
     heard: Time,
-    /// When it stumbled last, or was met.
+    /// Its last outage, or first contact.
     troubled: Time,
-    /// How often it has stumbled; old stumbles count less and less.
+    /// Its decaying outage count.
     stumbles: f32,
-    /// In which part of the last rounds it lagged.
+    /// The fraction of recent rounds in which it lagged.
     lag: f32,
     /// The last round.
     looked: Time,
 }
 
 impl Pulse {
-    /// A core that is met now.
+    /// Starts tracking a core.
     pub fn new(now: Time) -> Pulse {
         Pulse { heard: now, troubled: now, stumbles: 0.0, lag: 0.0, looked: now }
     }
 
-    /// The core was heard, and its log moves. Support is exchanged once a period.
+    /// Records a heartbeat from a core whose WAL is making progress. One is expected per period.
     pub fn hear(&mut self, now: Time, period_ns: u64) {
         if now >= self.heard.after(period_ns * PERIODS_MISSED) {
             self.stumble(now, 1.0);
@@ -60,7 +59,7 @@ impl Pulse {
         self.heard = self.heard.max(now);
     }
 
-    /// Another round: `lags` says whether the core was behind in it.
+    /// Records a round. `lags` is whether the core was behind.
     pub fn look(&mut self, now: Time, lags: bool) {
         let passed_ns = now.0.saturating_sub(self.looked.0);
         self.looked = now;
@@ -79,23 +78,23 @@ impl Pulse {
         self.troubled = now;
     }
 
-    /// Nobody was listening for the last `deaf_ns`, so that silence meanwhile says nothing.
+    /// Discounts heartbeats missed during a local stall of `deaf_ns`.
     pub fn forgive(&mut self, now: Time, deaf_ns: u64) {
         self.heard = self.heard.after(deaf_ns).min(now).max(self.heard);
     }
 
-    /// How long it has been silent.
+    /// Time since its last heartbeat.
     pub fn silent_ns(&self, now: Time) -> u64 {
         now.0.saturating_sub(self.heard.0)
     }
 
-    /// Whether it works so badly that others should do its work.
+    /// Whether it is degraded, so that other cores should take over.
     pub fn is_sick(&self, now: Time) -> bool {
         let is_recent = now < self.troubled.after(MOMENT_NS);
         self.lag > 0.5 || self.stumbles > STUMBLES_MAX && is_recent
     }
 
-    /// Whether it has been well for long enough to be trusted with its work again.
+    /// Whether it has been healthy long enough to get its work back.
     pub fn is_steady(&self, now: Time, period_ns: u64) -> bool {
         let rest_ns = (REST_NS as f32 * self.stumbles.exp2()).min(REST_NS_MAX as f32) as u64;
         let is_heard = self.silent_ns(now) < period_ns * PERIODS_MISSED;
@@ -103,12 +102,12 @@ impl Pulse {
     }
 }
 
-/// All cores, under the numbers that groups name them by. This core has none.
+/// The health of all cores, by peer number. This core has no number.
 pub(crate) struct Pulses {
     period_ns: u64,
     own: Pulse,
     others: Vec<Pulse>,
-    /// What groups led here had chosen in the last round; those of which nobody has to hear are left out.
+    /// The chosen slots of locally led groups in the last round. Omits groups with nothing to announce.
     chosen: HashMap<PartitionId, Slot>,
 }
 
@@ -118,7 +117,7 @@ impl Pulses {
         Pulses { period_ns, own: Pulse::new(now), others: Vec::new(), chosen: HashMap::new() }
     }
 
-    /// Another core is known from now on.
+    /// Adds a peer.
     pub fn meet(&mut self, now: Time) {
         if self.others.is_empty() {
             self.own = Pulse::new(now);
@@ -126,7 +125,7 @@ impl Pulses {
         self.others.push(Pulse::new(now));
     }
 
-    /// Another core was heard, and its log moves.
+    /// Records a heartbeat from a peer whose WAL is making progress.
     pub fn hear(&mut self, core: usize, now: Time) {
         let deaf_ns = self.deaf_ns(now);
         let other = &mut self.others[core];
@@ -134,21 +133,21 @@ impl Pulses {
         other.hear(now, self.period_ns);
     }
 
-    /// For how long this core has heard nobody because it has stood still; 0 if it has not.
+    /// How long this core has been stalled; 0 if it has not.
     fn deaf_ns(&self, now: Time) -> u64 {
         let silent_ns = self.own.silent_ns(now);
         if silent_ns >= self.period_ns * PERIODS_STALLED { silent_ns } else { 0 }
     }
 
-    /// What a group had chosen in the last round: whoever lacks some of that now lags.
+    /// A group's chosen slot in the last round. A member still below it is lagging.
     pub fn chosen_before(&self, id: PartitionId) -> Option<Slot> {
         self.chosen.get(&id).copied()
     }
 
-    /// Ends a round, in which these cores lagged and groups had chosen this. This core goes without a number.
+    /// Ends a round with these lagging cores and chosen slots. `None` is this core.
     pub fn look(&mut self, now: Time, lagging: &BTreeSet<Option<usize>>, chosen: HashMap<PartitionId, Slot>) {
         if self.others.is_empty() {
-            // There are no rounds either.
+            // Without peers there are no rounds.
             return;
         }
         let deaf_ns = self.deaf_ns(now);
@@ -161,8 +160,7 @@ impl Pulses {
         }
     }
 
-    /// Whether another core, or this one, works so badly that others should do its work. If most others seem to be
-    /// sick, it is this one.
+    /// Whether a peer, or this core, is degraded. If most peers seem degraded, the fault is local.
     pub fn is_sick(&self, core: Option<usize>, now: Time) -> bool {
         let sick_count = self.others.iter().filter(|other| other.is_sick(now)).count();
         let is_own_fault = sick_count > 1 && sick_count * 2 > self.others.len();
@@ -172,25 +170,25 @@ impl Pulses {
         }
     }
 
-    /// The cores that have been silent for so long, or are sick.
+    /// The cores that are degraded or have been unreachable for `silence_ns`.
     pub fn failing(&self, silence_ns: u64, now: Time) -> BTreeSet<usize> {
         let is_failing =
             |core: &usize| self.missed_ns(*core, now) >= silence_ns || self.is_sick(Some(*core), now);
         (0..self.others.len()).filter(is_failing).collect()
     }
 
-    /// How long another core has been silent while this one listened.
+    /// Time since a peer's last heartbeat, excluding local stalls.
     fn missed_ns(&self, core: usize, now: Time) -> u64 {
         self.others[core].silent_ns(now).saturating_sub(self.deaf_ns(now))
     }
 
-    /// How long it takes at least until a core has been silent for so long; nothing if one is failing already.
+    /// The minimum time until a core can have been unreachable for `silence_ns`. `None` if one is already failing.
     pub fn well_for(&self, silence_ns: u64, now: Time) -> Option<u64> {
         let missed_ns = (0..self.others.len()).map(|core| self.missed_ns(core, now)).max().unwrap_or(0);
         self.failing(silence_ns, now).is_empty().then(|| silence_ns - missed_ns)
     }
 
-    /// Whether another core has been well for long enough to be trusted with its work again.
+    /// Whether a peer has been healthy long enough to get its work back.
     pub fn is_steady(&self, core: usize, now: Time) -> bool {
         self.others[core].is_steady(now, self.period_ns)
     }
@@ -214,7 +212,7 @@ mod tests {
             Core { pulse: Pulse::new(Time(SECOND)), now: Time(SECOND) }
         }
 
-        /// Time passes, in which the core is heard or not, and lags or not.
+        /// Advances time, with or without heartbeats and lag.
         fn pass(&mut self, seconds: f64, is_heard: bool, lags: bool) {
             for _ in 0..(seconds * 5.0).round() as u32 {
                 self.now = self.now.after(PERIOD_NS);
@@ -229,7 +227,7 @@ mod tests {
             self.pulse.is_steady(self.now, PERIOD_NS)
         }
 
-        /// How long it takes until the core is steady, if all goes well from now on.
+        /// The time until the core is stable, if it stays healthy.
         fn steady_after(&mut self) -> f64 {
             let from = self.now;
             while !self.is_steady() {
@@ -309,8 +307,7 @@ mod tests {
         let mut pulses = Pulses::new(now, PERIOD_NS);
         pulses.meet(now);
         assert_eq!(pulses.well_for(2 * SECOND, now), Some(2 * SECOND));
-        // So many rounds of this length pass, in which the other core says nothing. Yields for how many periods it is
-        // silent.
+        // Runs rounds without heartbeats from the peer. Returns how many periods it has missed.
         let mut pass = |rounds: u32, round_ns: u64| {
             for _ in 0..rounds {
                 now = now.after(round_ns);

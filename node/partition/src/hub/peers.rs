@@ -37,7 +37,7 @@ pub(crate) struct Peers<R> {
 /// Another core.
 struct Neighbour {
     place: Place,
-    /// When it was heard of first.
+    /// When it was first seen.
     since: Time,
     /// Whether support given and support received were live at the last check.
     live: (bool, bool),
@@ -112,7 +112,7 @@ impl<R: Runtime> Peers<R> {
         live.map(|(_, core)| core.place).filter(|place| nodes.insert(place.node)).take(count_max).collect()
     }
 
-    /// The number of a core; nothing for this one.
+    /// A core's peer number; `None` for this core.
     pub fn core(&self, place: Place) -> Option<usize> {
         if place == self.config.place {
             return None;
@@ -133,8 +133,8 @@ impl<R: Runtime> Peers<R> {
         }))
     }
 
-    /// Whether no core of a node has asked for support for the length of a lease. Nothing is known of a node that
-    /// shares no group with this core.
+    /// Whether no core of a node has sent a heartbeat for a lease duration. Nothing is known of a node that shares no
+    /// group with this core.
     pub fn is_silent(&self, node: NodeId) -> bool {
         let (now, lease_ns) = (self.now(), self.config.support.lease_ns);
         let (cores, supports) = (self.cores.borrow(), self.supports.borrow());
@@ -144,7 +144,7 @@ impl<R: Runtime> Peers<R> {
         of_node.next().is_some_and(|first| first && of_node.all(|other| other))
     }
 
-    /// Whether all known cores of a node ask for support, and one is known.
+    /// Whether a node has known cores and all of them send heartbeats.
     pub fn hears(&self, node: NodeId) -> bool {
         let (now, cores, supports) = (self.now(), self.cores.borrow(), self.supports.borrow());
         let of_node = cores.iter().enumerate().filter(|(_, core)| core.place.node == node);
@@ -152,7 +152,7 @@ impl<R: Runtime> Peers<R> {
         heard.next().is_some_and(|first| first && heard.all(|other| other))
     }
 
-    /// Takes a support message in; yields the core if support began with it.
+    /// Handles a lease heartbeat. Returns the core if this started support.
     pub fn supported(&self, from: Place, support: &Support) -> Option<usize> {
         let core = self.core(from)?;
         let now = self.now();
@@ -169,8 +169,8 @@ impl<R: Runtime> Peers<R> {
         })
     }
 
-    /// Answers a request for support before the next message is due. The answer contains no request, so nobody answers
-    /// it.
+    /// Responds to a support request ahead of the next heartbeat. The response contains no request, so it triggers no
+    /// reply.
     fn answer_at_once(&self, now: Time, core: usize, to: Place) {
         if self.witness.borrow().lets_speak_to(core) {
             let support = self.supports.borrow_mut().message(now, core, false);
@@ -178,7 +178,7 @@ impl<R: Runtime> Peers<R> {
         }
     }
 
-    /// The cores with which support has lapsed since this was last asked.
+    /// The cores whose support has lapsed since the last call.
     pub fn lapsed(&self) -> Vec<usize> {
         let (now, supports) = (self.now(), self.supports.borrow());
         let live = |grant: Grant| grant.live(now);
@@ -193,8 +193,8 @@ impl<R: Runtime> Peers<R> {
         lapsed
     }
 
-    /// Sends support to every core if that is due, and returns whether it was. `chosen` yields the messages that travel
-    /// with it to a core.
+    /// Sends heartbeats to all peers if due, and returns whether it did. `chosen` returns the messages to piggyback for
+    /// a core.
     pub fn send_support(
         &self,
         log_moves: impl FnOnce() -> bool,
@@ -218,21 +218,21 @@ impl<R: Runtime> Peers<R> {
         true
     }
 
-    /// Sends a group's message to a core, if that core has confirmed that the log here is complete. If it has not been
-    /// asked yet, it is asked now.
+    /// Sends a group message to a core that has confirmed the local WAL is not stale. Requests that confirmation if it
+    /// has not yet done so.
     pub fn say(&self, core: Option<usize>, to: Place, message: GroupMessage) {
         let core = core.filter(|&core| !self.witness.borrow().lets_speak_to(core));
         let Some(core) = core else { return self.config.outbox.send(to, CoreMessage::Group(message)) };
         self.speak_of_logs(core, to, None);
     }
 
-    /// Sends a core the entries that another one was sent last, if they are what it is to get ([`crate::Outbox::repeat`]).
+    /// Reuses the entries last sent to another core, if they match ([`crate::Outbox::repeat`]).
     pub fn repeat(&self, core: Option<usize>, to: Place, outline: &GroupMessage) -> bool {
         let lets_speak = core.is_none_or(|core| self.witness.borrow().lets_speak_to(core));
         lets_speak && self.config.outbox.repeat(to, outline)
     }
 
-    /// Sends all cores what is due about logs; `end` is how far the one here has come.
+    /// Sends any due stale-disk messages to all peers. `end` is the local WAL position.
     pub fn compare_logs(&self, end: Option<LogEnd>) {
         let places: Vec<Place> = self.cores.borrow().iter().map(|core| core.place).collect();
         places.into_iter().enumerate().for_each(|(core, place)| self.speak_of_logs(core, place, end));
@@ -243,7 +243,7 @@ impl<R: Runtime> Peers<R> {
         word.into_iter().for_each(|word| self.config.outbox.send(to, CoreMessage::Log(word)));
     }
 
-    /// Takes in what a core says about logs; `holds` tells whether the log here has come so far.
+    /// Handles a stale-disk message. `holds` returns whether the local WAL has reached a position.
     pub fn hear_of_log(&self, from: Place, word: LogWord, holds: impl Fn(LogEnd) -> bool) {
         let Some(core) = self.core(from) else { return };
         let mut witness = self.witness.borrow_mut();
@@ -253,7 +253,7 @@ impl<R: Runtime> Peers<R> {
             LogWord::Answer { run, known } => {
                 let is_held = known.is_none_or(holds);
                 if witness.compare(core, run, is_held) {
-                    // What could not be said before is said now.
+                    // Send what was held back.
                     self.support_due.set(self.now());
                     self.timers.look_by(self.now());
                 }
@@ -263,7 +263,7 @@ impl<R: Runtime> Peers<R> {
         reply.into_iter().for_each(|reply| self.config.outbox.send(from, CoreMessage::Log(reply)));
     }
 
-    /// Whether another core, or this one, works so badly that others should do its work.
+    /// Whether a peer, or this core, is degraded.
     pub fn is_sick(&self, core: Option<usize>) -> bool {
         self.pulses.borrow().is_sick(core, self.now())
     }

@@ -1,8 +1,7 @@
-//! Which groups a core has, and which of them somebody has to look at, for what.
+//! The registry of a core's groups, indexed by status.
 //!
-//! Thousands of groups are idle. So nobody who looks for something goes through all of them: a group enters here when it
-//! comes to the core, says after each step how it stands, and leaves when it goes. Lists are in order, so that a
-//! simulated run repeats itself.
+//! Thousands of groups are idle, so nothing scans them all. A group registers when it opens, reports its status after
+//! each step, and deregisters when it closes. The sets are ordered, which keeps simulations deterministic.
 
 use crate::hub::suspects::Suspects;
 use evenkeel_model::PartitionId;
@@ -13,17 +12,17 @@ use std::rc::{Rc, Weak};
 /// Groups, in order.
 pub(crate) type Ids = BTreeSet<PartitionId>;
 
-/// How a group stands, as far as somebody looks for it.
+/// The indexed parts of a group's status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stand {
-    /// The version of its members, if it is led from here.
+    /// Its membership version, if it is led here.
     pub led: Option<u32>,
-    /// It is led from here, and the last change of its members is not proven yet.
+    /// It is led here, and its last membership change is not yet proven chosen.
     pub is_unsettled: bool,
-    /// As far as the member here knows, it is none.
+    /// The local replica knows that it is not a member.
     pub is_outside: bool,
-    /// Its leader may not be able to answer, or the member here may have missed that it is none any more. Also groups at
-    /// work are restless now and then.
+    /// Its leader may be unavailable, or the local replica may have missed its removal. Healthy active groups also set
+    /// this occasionally.
     pub is_restless: bool,
     /// The content here is damaged.
     pub is_damaged: bool,
@@ -34,15 +33,15 @@ pub(crate) struct Stand {
 pub(crate) struct Roster {
     /// All of them.
     pub here: Ids,
-    /// Those that stand so, see [`Stand`].
+    /// The groups with each status; see [`Stand`].
     pub led: Ids,
     pub unsettled: Ids,
     pub outside: Ids,
     pub restless: Ids,
     pub damaged: Ids,
-    /// Those that have stopped, because the engine refused what they had decided.
+    /// Groups halted because the engine rejected a consensus write.
     pub halted: Ids,
-    /// How many have content here, and not only the recent log.
+    /// The number of storage replicas.
     pub copies: usize,
     /// Those with a member on another core, by its number.
     shared: Vec<Ids>,
@@ -50,25 +49,25 @@ pub(crate) struct Roster {
     listeners: Vec<Weak<RefCell<Ids>>>,
 }
 
-/// Tells its holder which groups a core has come to lead, leads with other members, or leads no more.
+/// A subscription to the groups that a core starts or stops leading, or leads with a new membership.
 pub struct LedNews(Rc<RefCell<BTreeSet<PartitionId>>>);
 
 impl LedNews {
-    /// The groups of which that is so since this was last asked, by id. The first answer has all that are led.
+    /// The ids of groups changed since the last call. The first call returns all led groups.
     pub fn take(&self) -> BTreeSet<PartitionId> {
         self.0.take()
     }
 }
 
 impl Roster {
-    /// A group has come to the core; `is_copy` tells whether it has content here.
+    /// Registers a group. `is_copy` is whether it has a storage replica here.
     pub fn enter(&mut self, id: PartitionId, is_copy: bool) {
         let is_new = self.here.insert(id);
         assert!(is_new, "a group has one member on a core");
         self.copies += usize::from(is_copy);
     }
 
-    /// A group that stood so is gone.
+    /// Deregisters a group with this status.
     pub fn leave(&mut self, id: PartitionId, is_copy: bool, stand: Stand) {
         self.change(id, stand, Stand::default());
         let was_here = self.here.remove(&id);
@@ -77,7 +76,7 @@ impl Roster {
         self.copies -= usize::from(is_copy);
     }
 
-    /// A group stands differently from now on.
+    /// Updates a group's status.
     pub fn change(&mut self, id: PartitionId, before: Stand, now: Stand) {
         for (list, was_listed, is_listed) in [
             (&mut self.led, before.led.is_some(), now.led.is_some()),
@@ -97,7 +96,7 @@ impl Roster {
         }
     }
 
-    /// Whoever listens has to look at this group again.
+    /// Notifies subscribers of a change in this group.
     pub fn tell(&mut self, id: PartitionId) {
         self.listeners.retain(|listener| {
             let news = listener.upgrade();
@@ -106,14 +105,14 @@ impl Roster {
         });
     }
 
-    /// Begins to tell which groups are led.
+    /// Subscribes to leadership changes.
     pub fn listen(&mut self) -> LedNews {
         let news = Rc::new(RefCell::new(self.led.clone()));
         self.listeners.push(Rc::downgrade(&news));
         LedNews(news)
     }
 
-    /// Another core has got the next number.
+    /// Adds a peer under the next number.
     pub fn meet(&mut self) {
         self.shared.push(Ids::new());
     }
@@ -123,7 +122,7 @@ impl Roster {
         self.shared[core].insert(id);
     }
 
-    /// The same group is gone from here.
+    /// Removes that association.
     pub fn share_no_more(&mut self, core: usize, id: PartitionId) {
         self.shared[core].remove(&id);
     }
@@ -133,7 +132,7 @@ impl Roster {
         &self.shared[core]
     }
 
-    /// Some groups led from here that may have members on these cores, which fail. The active ones come first.
+    /// Some locally led groups that may have members on these failing cores, active ones first.
     pub fn suspects(&mut self, cores: BTreeSet<usize>, active: &Ids, most: usize) -> Vec<PartitionId> {
         let Roster { suspects, shared, led, .. } = self;
         suspects.follow(cores, |core| common(&shared[core], led).collect());
@@ -141,7 +140,7 @@ impl Roster {
     }
 }
 
-/// What is on both lists, in order. This costs as much as the shorter one is long.
+/// The ordered intersection, at a cost proportional to the smaller set.
 pub(crate) fn common<'a>(one: &'a Ids, other: &'a Ids) -> impl Iterator<Item = PartitionId> {
     let (short, long) = if one.len() < other.len() { (one, other) } else { (other, one) };
     short.iter().copied().filter(move |id| long.contains(id))
@@ -157,7 +156,7 @@ mod tests {
         Stand { led: Some(version), ..Stand::default() }
     }
 
-    /// How often a group is on each list that depends on how it stands.
+    /// A group's count in each status set.
     fn listed(roster: &Roster) -> [usize; 5] {
         let Roster { led, unsettled, outside, restless, damaged, .. } = roster;
         [led, unsettled, outside, restless, damaged].map(Ids::len)

@@ -1,8 +1,7 @@
-//! Which groups led from a core may have members that fail, so that nobody has to look at all groups for as long as
-//! some core is away.
+//! Tracks which locally led groups may have failing members, to avoid scanning all groups while a core is down.
 //!
-//! When a core begins to fail, the groups with members there are suspected. Others are as soon as they come to be led
-//! here, or have other members. A group that turns out to have no such member, because it was replaced, is cleared.
+//! When a core starts failing, the groups with members there become suspects. So do groups that become led here or
+//! change membership. A group is cleared once it has no failing member, for example after a replacement.
 
 use crate::hub::roster::{Ids, common};
 use evenkeel_model::PartitionId;
@@ -12,15 +11,15 @@ use std::ops::Bound::{Excluded, Unbounded};
 /// The groups that are suspected.
 #[derive(Default)]
 pub(crate) struct Suspects {
-    /// The cores that failed when this was last asked.
+    /// The cores that were failing at the last call.
     cores: BTreeSet<usize>,
     groups: Ids,
-    /// The last one that had its turn.
+    /// The rotation cursor.
     turn: PartitionId,
 }
 
 impl Suspects {
-    /// Takes note of which cores fail now; `led_on` yields the groups led here that have a member on a core.
+    /// Updates the failing cores. `led_on` returns the locally led groups with a member on a core.
     pub fn follow(&mut self, cores: BTreeSet<usize>, led_on: impl Fn(usize) -> Vec<PartitionId>) {
         for &core in cores.difference(&self.cores) {
             self.groups.extend(led_on(core));
@@ -31,19 +30,19 @@ impl Suspects {
         self.cores = cores;
     }
 
-    /// A group has come to be led here, or has other members.
+    /// Adds a group that is newly led here or has a new membership.
     pub fn add(&mut self, id: PartitionId) {
         if !self.cores.is_empty() {
             self.groups.insert(id);
         }
     }
 
-    /// A group has no member that fails, or is not led here any more.
+    /// Clears a group that has no failing member or is no longer led here.
     pub fn clear(&mut self, id: PartitionId) {
         self.groups.remove(&id);
     }
 
-    /// Those to look at now, so many at most: first the catalogue and the active ones, then others in turn.
+    /// Up to `most` groups to check: the catalogue and active groups first, then others in rotation.
     pub fn next(&mut self, active: &Ids, most: usize) -> Vec<PartitionId> {
         let catalogue = Some(PartitionId::CATALOGUE).filter(|id| self.groups.contains(id));
         let active = common(&self.groups, active).filter(|id| *id != PartitionId::CATALOGUE);

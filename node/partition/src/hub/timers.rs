@@ -8,9 +8,9 @@ use evenkeel_paxos::Time;
 use std::cell::{Cell, RefCell};
 use std::task::{Context, Waker};
 
-/// Most groups that are told the time before other tasks of the core get their turn.
+/// Maximum groups ticked before yielding.
 const GROUPS_PER_TURN: usize = 64;
-/// Longest sleep of the timekeeping task: it is woken if something comes up.
+/// Maximum sleep of the timer task. A new deadline wakes it earlier.
 const REST_NS: u64 = 3_600_000_000_000;
 
 pub(crate) struct Timers {
@@ -37,57 +37,57 @@ impl Timers {
         self.elections.borrow_mut().hope();
     }
 
-    /// The followers of a group may have to be told soon what it has chosen.
+    /// Schedules a commit notice to a group's followers.
     pub fn notice_soon(&self, now: Time, id: PartitionId) {
         let at = self.notices.borrow_mut().add(now, id);
         self.look_by(at);
     }
 
-    /// Some of the groups whose followers may have to be told now.
+    /// A batch of groups whose commit notices are due.
     pub fn noticing(&self, now: Time) -> Vec<PartitionId> {
         self.notices.borrow_mut().take(now, GROUPS_PER_TURN)
     }
 
-    /// Sets a group's alarm to `at`, in place of the one it had set to `before`.
+    /// Moves a group's deadline from `before` to `at`.
     pub fn set_alarm(&self, id: PartitionId, before: Option<Time>, at: Option<Time>) {
         self.alarms.borrow_mut().set(id, before, at);
         at.into_iter().for_each(|at| self.look_by(at));
     }
 
-    /// Some of the groups whose time has come.
+    /// A batch of groups whose deadlines have passed.
     pub fn due(&self, now: Time) -> Vec<PartitionId> {
         self.alarms.borrow_mut().take(now, GROUPS_PER_TURN)
     }
 
-    /// Sets when a group has to mark its log, as [`Timers::set_alarm`] does.
+    /// Like [`Timers::set_alarm`], for a group's next consistency point.
     pub fn set_mark(&self, id: PartitionId, before: Option<Time>, at: Option<Time>) {
         self.marks.borrow_mut().set(id, before, at);
         at.into_iter().for_each(|at| self.look_by(at));
     }
 
-    /// Some of the groups that have to mark their logs now.
+    /// A batch of groups whose consistency points are due.
     pub fn marking(&self, now: Time) -> Vec<PartitionId> {
         self.marks.borrow_mut().take(now, GROUPS_PER_TURN)
     }
 
-    /// Whether a group may go on to look for a leader. If not, [`Timers::electing`] names it later.
+    /// Whether a group may proceed with an election. If not, [`Timers::electing`] returns it later.
     pub fn may_seek(&self, seeker: Seeker) -> bool {
         self.elections.borrow_mut().may_go_on(seeker)
     }
 
-    /// Some of the groups that may look for a leader now.
+    /// A batch of groups that may start elections now.
     pub fn electing(&self, now: Time) -> Vec<PartitionId> {
         self.elections.borrow_mut().begin(now, GROUPS_PER_TURN)
     }
 
-    /// A group has a leader, or is gone: another one may look for its own.
+    /// Ends the election of a group that has a leader or is gone, so that another may start.
     pub fn settle(&self, id: PartitionId, now: impl FnOnce() -> Time) {
         if self.elections.borrow_mut().end(id) {
             self.look_by(now());
         }
     }
 
-    /// When the timekeeping task has something to do next.
+    /// The timer task's next deadline.
     pub fn next_due(&self, now: Time, support: Option<Time>) -> Time {
         let (alarm, mark) = (self.alarms.borrow().next(), self.marks.borrow().next());
         let (election, notice) = (self.elections.borrow().due(), self.notices.borrow().next());
@@ -108,7 +108,7 @@ impl Timers {
         *self.keeper.borrow_mut() = Some(context.waker().clone());
     }
 
-    /// Whether something is due earlier than the time it was planned for.
+    /// Whether any deadline is earlier than `planned`.
     pub fn is_before(&self, planned: Time) -> bool {
         self.closed.get() || self.planned.get() < planned
     }

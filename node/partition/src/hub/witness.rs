@@ -1,12 +1,11 @@
-//! What cores know of each other's logs. It reveals a disk that was restored from an older copy.
+//! The stale-disk check: detects a disk restored from an older image.
 //!
-//! Such a disk lacks what was acknowledged and promised since it was copied, and nothing on it says so. Therefore a
-//! core tells all cores that share groups with it how far its log has come, and they remember it. When a core starts,
-//! it asks them. Until another core has answered, this core sends it nothing else. If any of them knows of more than
-//! the log here holds, this core falls silent towards everybody, and its process ends.
+//! Such a disk has silently lost acknowledgements and promises. Each core therefore reports its WAL position to its
+//! peers, which remember it. At startup a core queries them, and sends a peer nothing else until it has responded. If
+//! any peer has seen more than the local WAL holds, the core stops sending and its process exits.
 //!
-//! These facts are written down with a flip of the page file: at most a minute after they have changed, and at once
-//! when a core falls silent or has started again.
+//! Peer positions are persisted with a checkpoint: within a minute of a change, and immediately when a peer becomes
+//! unreachable or restarts.
 
 use crate::format::bytes::{Reader, Writer};
 use evenkeel_model::{NodeId, Place, ShardId};
@@ -14,61 +13,61 @@ use evenkeel_paxos::Time;
 use evenkeel_storage::LogEnd;
 use std::collections::BTreeMap;
 
-/// How long a new fact may stay unwritten.
+/// Maximum delay before a new position is persisted.
 const WRITTEN_AFTER_NS: u64 = 60_000_000_000;
-/// Least time between two questions to the same core.
+/// Minimum interval between queries to one peer.
 const ASKED_AGAIN_AFTER_NS: u64 = 10_000_000;
-/// The format of what is written down. It is followed, for each core, by node u32, shard u16, run u64, frame u64.
+/// The stored format version. It is followed, for each core, by node u32, shard u16, run u64, frame u64.
 const MEMO_FORMAT: u8 = 1;
 
-/// What cores say to each other about their logs.
+/// A message of the stale-disk check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogWord {
-    /// What do you know of my log?
+    /// Requests the last known position of the sender's WAL.
     Question {
-        /// The run of the log that asks.
+        /// The requester's WAL run.
         run: u64,
     },
-    /// All that is known of the asker's log.
+    /// The last known position of the requester's WAL.
     Answer {
-        /// The run that has asked.
+        /// The requester's WAL run.
         run: u64,
-        /// How far the log had come, if that is known.
+        /// The position, if known.
         known: Option<LogEnd>,
     },
-    /// My log has come this far.
+    /// The sender's current WAL position.
     Report(LogEnd),
 }
 
-/// What one core knows of the others' logs, and what they know of its own. Cores have numbers, in the order in which
-/// they are met.
+/// A core's record of its peers' WAL positions, and of what they know of its own. Peers are numbered in order of first
+/// contact.
 pub(crate) struct Witness {
-    /// The run of the log here.
+    /// The local WAL run.
     run: u64,
-    /// The log held nothing when it was opened, so this core has never promised anything.
+    /// The WAL was empty when opened, so this core has never promised anything.
     is_fresh: bool,
     others: Vec<Other>,
-    /// What an earlier run knew of cores that have not been met yet.
+    /// Positions from an earlier run, for peers not yet added in this one.
     remembered: BTreeMap<Place, LogEnd>,
-    /// A core that knows of more than the log here holds.
+    /// A peer that has seen more than the local WAL holds.
     outdone_by: Option<Place>,
     write_by: Time,
 }
 
-/// Another core.
+/// The state of one peer.
 struct Other {
     place: Place,
-    /// How far its log has come, as it said itself.
+    /// Its last reported WAL position.
     known: Option<LogEnd>,
     has_answered: bool,
-    /// When it may be asked again.
+    /// When it may be queried again.
     ask_from: Time,
-    /// The last frame of this core's log that it was told of.
+    /// The last local WAL frame reported to it.
     told: u64,
 }
 
 impl Witness {
-    /// The beginning of a run, with what an earlier one has written down.
+    /// Starts a run with the positions persisted by an earlier one.
     pub fn new(run: u64, is_fresh: bool, memo: &[u8]) -> Witness {
         Witness {
             run,
@@ -86,13 +85,13 @@ impl Witness {
         self.others.push(Other { place, known, has_answered: false, ask_from: Time::default(), told: 0 });
     }
 
-    /// Whether this core may talk to another one about support and groups.
+    /// Whether this core may send heartbeats and group messages to a peer.
     pub fn lets_speak_to(&self, core: usize) -> bool {
         self.outdone_by.is_none() && (self.is_fresh || self.others[core].has_answered)
     }
 
-    /// What to tell a core about logs. Asked once a period, and when another message had to be held back; `end` is how
-    /// far the log here has come.
+    /// The next message for a peer. Called once per period, and when another message was held back. `end` is the local
+    /// WAL position.
     pub fn word(&mut self, core: usize, now: Time, end: Option<LogEnd>) -> Option<LogWord> {
         let other = &mut self.others[core];
         if !other.has_answered {
@@ -105,29 +104,30 @@ impl Witness {
         Some(LogWord::Report(end))
     }
 
-    /// A core asks what is known of its log.
+    /// Responds to a peer's query about its WAL.
     pub fn answer(&mut self, core: usize, run: u64) -> LogWord {
         let other = &mut self.others[core];
-        // It may have forgotten what it was told.
+        // It may have lost our reports.
         other.told = 0;
         LogWord::Answer { run, known: other.known }
     }
 
-    /// A core says how far its log has come. If it had come further before, it is told so: its machine may have been
-    /// restored while it ran, memory included.
+    /// Records a peer's WAL position. If it has regressed, responds with the known one: its machine may have been
+    /// restored from a live snapshot, memory included.
     pub fn note(&mut self, core: usize, end: LogEnd, now: Time) -> Option<LogWord> {
         let other = &mut self.others[core];
         if let Some(known) = other.known.filter(|known| known.frame >= end.frame) {
             return (known != end).then_some(LogWord::Answer { run: end.run, known: Some(known) });
         }
-        // A log forgets old runs. If no run here lasted for a minute, one of these would stay written down.
+        // A WAL forgets old runs. Persist a restart immediately, or a forgotten run could stay on record if no local
+        // run lasts a minute.
         let has_started = other.known.replace(end).is_some_and(|known| known.run != end.run);
         self.write_by = self.write_by.min(if has_started { now } else { now.after(WRITTEN_AFTER_NS) });
         None
     }
 
-    /// A core has said what it knows of the log here; `is_held` tells whether the log holds that. Yields whether this
-    /// core may talk to it from now on.
+    /// Handles a peer's response. `is_held` is whether the local WAL has the position that the peer knows. Returns
+    /// whether this core may now send to it.
     pub fn compare(&mut self, core: usize, run: u64, is_held: bool) -> bool {
         let other = &mut self.others[core];
         if run != self.run {
@@ -140,17 +140,17 @@ impl Witness {
         !std::mem::replace(&mut other.has_answered, true)
     }
 
-    /// A core that knows of more than the log here holds, if there is one: the disk was restored from an older copy.
+    /// A peer that has seen more than the local WAL holds, which proves the disk stale.
     pub fn outdone_by(&self) -> Option<Place> {
         self.outdone_by
     }
 
-    /// A core has fallen silent: what is known of it may be needed when it is back.
+    /// Persists soon, because a peer has become unreachable and may need its position on return.
     pub fn write_soon(&mut self) {
         self.write_by = Time::default();
     }
 
-    /// The facts to write down, if it is time to do so.
+    /// The encoded positions, if persisting them is due.
     pub fn memo(&mut self, now: Time) -> Option<Vec<u8>> {
         if now < self.write_by {
             return None;
@@ -169,7 +169,7 @@ impl Witness {
     }
 }
 
-/// Nothing if it is of another format.
+/// Returns `None` for an unknown format.
 fn read_memo(memo: &[u8]) -> Option<BTreeMap<Place, LogEnd>> {
     let mut reader = Reader::new(memo);
     let mut known = BTreeMap::new();

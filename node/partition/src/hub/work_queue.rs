@@ -1,5 +1,5 @@
-//! Partitions that a core leads, and in which there is something to see to besides answering. Whoever does that hears of
-//! each when it begins; nobody looks for them.
+//! The queue of locally led partitions that have background work. Partitions enqueue themselves, so nothing scans for
+//! them.
 
 use crate::partition::Partition;
 use crate::shard::Shard;
@@ -11,7 +11,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-/// Those that wait to be seen to.
+/// Partitions waiting for their workers.
 #[derive(Default)]
 pub(crate) struct Errands {
     waiting: RefCell<BTreeSet<PartitionId>>,
@@ -19,7 +19,7 @@ pub(crate) struct Errands {
 }
 
 impl Errands {
-    /// There is something to see to.
+    /// Enqueues a partition.
     pub fn add(&self, id: PartitionId) {
         self.waiting.borrow_mut().insert(id);
         self.waker.take().into_iter().for_each(Waker::wake);
@@ -27,8 +27,8 @@ impl Errands {
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
-    /// The next partition that is led here and has something to see to. One that is being seen to may be named again. Only
-    /// one task may wait for this.
+    /// The next locally led partition with background work. It may already have running workers. Only one task may wait
+    /// on this.
     pub async fn next_errand(&self) -> Rc<Partition<D, R>> {
         let errands = &self.core.hub.errands;
         poll_fn(|context| {

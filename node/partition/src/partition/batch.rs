@@ -8,16 +8,15 @@ use evenkeel_model::{ItemView, StoredHeader};
 use evenkeel_storage::{Entry, Operation};
 use std::rc::Rc;
 
-/// An item that is to be written, or nothing to delete the one that is there.
+/// A validated put, or a delete if there is no item.
 pub(crate) type Checked<'a> = (Rc<[u8]>, Option<(&'a [u8], StoredHeader)>);
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Replaces or deletes several items at once: readers see all of that or nothing. Each change is a key with its
-    /// item, as `model::encode_item` made it. The write must be made in this reign ([`Partition::reign`]), and the
-    /// caller has nobody else write these keys. Chosen when it returns.
+    /// Atomically puts or deletes several items, each encoded by `model::encode_item`. The write is fenced by the given
+    /// term ([`Partition::reign`]), and the caller must exclude other writers of these keys. Chosen on return.
     ///
     /// # Errors
-    /// See [`WriteError`]; as after [`Partition::write`], all of it may be chosen or nothing.
+    /// See [`WriteError`]. As with [`Partition::write`], either all or none of it may be chosen.
     pub async fn write_all(
         &self,
         changes: &[(Vec<u8>, Option<Vec<u8>>)],
@@ -34,7 +33,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.life.chosen(proposal).await
     }
 
-    /// Checks items that are to be written together, or nothing in the place of those that go.
+    /// Validates a batch of puts and deletes.
     pub(crate) fn check_all<'a>(
         &self,
         changes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,

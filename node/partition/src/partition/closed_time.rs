@@ -1,8 +1,8 @@
-//! What an archive needs of a partition: an end to a moment, and the content with its place in the log.
+//! What the archive needs from a partition: closed times, and snapshots with their log positions.
 //!
-//! Times rise from entry to entry, whoever leads. So once an entry with a later time is chosen, a moment is over: no entry
-//! behind that one can belong to it, however slow the clock of the next leader is. A partition that nobody writes to gets
-//! such an entry when somebody asks for the end of a moment.
+//! Timestamps increase from entry to entry, across leaders. Once an entry with a later timestamp is chosen, a time is
+//! closed: no subsequent entry can have it, however slow the next leader's clock. An idle partition writes such an
+//! entry on request.
 
 use super::{Image, Partition, Proposal};
 use crate::error::WriteError;
@@ -30,7 +30,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let is_over = self.group.borrow().meta.sessions.last_timestamp() > time;
         if !is_over && !self.errs(mistakes::SECOND_LEFT_OPEN) {
             self.observe(time);
-            // Consensus may make an entry that says nothing anew, without its time.
+            // Consensus may recreate an empty entry without its timestamp.
             let proposal = self.write_settings(self.newest_settings())?;
             self.life.chosen(proposal).await?;
         }
@@ -101,15 +101,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let slot = self.group.borrow().replica.end().slot;
         self.life.chosen(Proposal { slot, reign }).await?;
         let id = self.row.id;
-        // If it was split meanwhile, its halves answer for it.
+        // If it has split meanwhile, its children take over.
         let is_here = self.engine.generation(id) == Some(self.row.generation);
         if is_here { Ok(self.engine.applied(id)) } else { Err(WriteError::NotOwned(id)) }
     }
 
-    /// The present content, pinned, with its place in the log and a time that no entry up to there exceeds.
+    /// Pins the current data. Returns it with its log position and an upper bound on the timestamps up to there.
     ///
     /// # Errors
-    /// See [`TooManyFrozen`]. If this member has no content to show, the limit is 0.
+    /// See [`TooManyFrozen`]. The limit is 0 if this replica has no readable data.
     pub fn content(&self) -> Result<(Pinned<D, R>, Position, Timestamp), TooManyFrozen> {
         let id = self.row.id;
         if !self.shows_content() || self.engine.generation(id) != Some(self.row.generation) {

@@ -1,4 +1,4 @@
-//! The items that changes leave, encoded and checked.
+//! Encodes and validates the item that results from a change.
 
 use super::entry_size::check_row_bytes;
 use super::{Change, Image};
@@ -10,7 +10,7 @@ use std::borrow::Cow;
 /// An encoded item with its checked size.
 type Made<'a> = (Cow<'a, [u8]>, StoredHeader);
 
-/// The header of an item that somebody else has encoded, with its size as measured here.
+/// The header of an externally encoded item, with its size measured locally.
 pub(crate) fn checked(item: &[u8]) -> Result<StoredHeader, ItemError> {
     if is_aside(item) {
         return Err(ItemError::Malformed("the item is flagged as a system row".to_owned()));
@@ -18,7 +18,7 @@ pub(crate) fn checked(item: &[u8]) -> Result<StoredHeader, ItemError> {
     Ok(ItemView::check(item)?.header())
 }
 
-/// The item that a change leaves; nothing if there is none then.
+/// The item that results from a change, if any.
 pub(crate) fn made_of<'a>(change: Change<'a>, old: Option<&Image>) -> Result<Option<Made<'a>>, WriteError> {
     match change {
         Change::Delete => Ok(None),

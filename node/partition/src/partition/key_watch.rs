@@ -1,4 +1,4 @@
-//! The keys of what is applied, for whoever keeps something in step with the content of a member.
+//! Tracks the keys of applied entries, for a consumer that mirrors a replica's data.
 
 use super::Partition;
 use evenkeel_host::{Disk, Runtime};
@@ -6,7 +6,7 @@ use evenkeel_model::Slot;
 use evenkeel_storage::{Entry, Operation};
 use std::cell::RefCell;
 
-/// The keys that were changed since somebody took them; nothing if nobody wants them, or if some are missing.
+/// The keys changed since they were last taken. `None` without a watcher, or if some were lost.
 #[derive(Default)]
 pub(crate) struct Noted(RefCell<Option<Keys>>);
 
@@ -16,7 +16,7 @@ struct Keys {
 }
 
 impl Noted {
-    /// Takes note of an entry that is being applied.
+    /// Records an entry that is being applied.
     pub fn pass(&self, entry: &Entry) {
         let mut noted = self.0.borrow_mut();
         let Some(keys) = noted.as_mut() else { return };
@@ -28,21 +28,20 @@ impl Noted {
         }
     }
 
-    /// The content is replaced by another one.
+    /// Invalidates the watch because the data is being replaced.
     pub fn lose(&self) {
         self.0.replace(None);
     }
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Keeps the keys of what is applied from now on, until there are more than `most`.
+    /// Starts tracking applied keys, up to `most`.
     pub fn note_keys(&self, most: usize) {
         self.noted.0.replace(Some(Keys { changed: Vec::new(), most }));
     }
 
-    /// The slot applied last, and the keys that were changed since they were taken before, some maybe more than once.
-    /// Nothing in place of the keys if there were too many, or if the content was copied from another member: then all
-    /// of it has to be read, after another call of [`note_keys`](Self::note_keys).
+    /// The applied slot and the keys changed since the last call, possibly with duplicates. The keys are `None` after
+    /// an overflow or a snapshot install: call [`note_keys`](Self::note_keys) again and reread everything.
     pub fn take_noted(&self) -> (Slot, Option<Vec<Vec<u8>>>) {
         let keys = self.noted.0.borrow_mut().as_mut().map(|keys| std::mem::take(&mut keys.changed));
         (self.applied(), keys)

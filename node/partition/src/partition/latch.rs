@@ -10,7 +10,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-/// The keys that are latched now, and who waits for them.
+/// The latched keys and their waiters.
 #[derive(Default)]
 pub(crate) struct Latches {
     held: RefCell<HashMap<Rc<[u8]>, Vec<Waker>>>,
@@ -23,7 +23,7 @@ pub(crate) struct Latch<'a> {
 }
 
 impl Latches {
-    /// Waits until nobody holds the key; the caller must act before it awaits again.
+    /// Waits until the key is unlatched. The caller must act before its next await.
     pub async fn wait_free(&self, key: &[u8]) {
         poll_fn(|context| match self.held.borrow_mut().get_mut(key) {
             None => Poll::Ready(()),
@@ -35,7 +35,7 @@ impl Latches {
         .await;
     }
 
-    /// Waits until nobody holds the key, then holds it.
+    /// Acquires a key's latch.
     pub async fn hold(&self, key: &Rc<[u8]>) -> Latch<'_> {
         self.wait_free(key).await;
         let holder = self.held.borrow_mut().insert(key.clone(), Vec::new());
@@ -43,7 +43,7 @@ impl Latches {
         Latch { latches: self, key: key.clone() }
     }
 
-    /// Holds several keys. Everybody takes them in the same order, so nobody waits for ever.
+    /// Acquires several latches in a fixed order, which prevents deadlock.
     pub async fn hold_all(&self, keys: &[Rc<[u8]>]) -> Vec<Latch<'_>> {
         let mut keys: Vec<&Rc<[u8]>> = keys.iter().collect();
         keys.sort();

@@ -13,7 +13,7 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 use waiters::Waiters;
 
-/// The life of a member, from when it is opened to its end.
+/// A replica's lifecycle state, from open to close.
 #[derive(Default)]
 pub(crate) struct Life {
     reign: Reign,
@@ -121,7 +121,7 @@ impl Life {
         self.is_closed.get()
     }
 
-    /// Nothing more is written.
+    /// Stops all writes.
     pub(crate) fn halt(&self) {
         self.is_halted.set(true);
     }
@@ -137,17 +137,17 @@ impl Life {
         self.is_halted.get()
     }
 
-    /// Why nothing more is written, if that is known.
+    /// Why writes have stopped, if known.
     pub(super) fn halted_by(&self) -> Option<WriteError> {
         self.halted_by.borrow().clone()
     }
 
-    /// Whether it will write or apply anything more.
+    /// Whether it has stopped writing and applying for good.
     pub(crate) fn is_over(&self) -> bool {
         self.is_closed() || self.is_halted()
     }
 
-    /// Nothing is applied from now on, because a copy is about to replace the content.
+    /// Suspends applying, because a snapshot is about to replace the data.
     pub(crate) fn rest(&self) {
         self.rests.set(true);
     }
@@ -156,7 +156,7 @@ impl Life {
         self.rests.get()
     }
 
-    /// Ends a rest; yields whether there was one.
+    /// Resumes applying. Returns whether it was suspended.
     pub(crate) fn end_rest(&self) -> bool {
         self.rests.replace(false)
     }
@@ -179,7 +179,7 @@ impl Life {
         self.is_removed.get()
     }
 
-    /// The log has ended, because the partition goes on in its halves.
+    /// The log has ended with a split.
     pub(crate) fn split(&self) {
         self.is_split.set(true);
     }
@@ -188,7 +188,7 @@ impl Life {
         self.is_split.get()
     }
 
-    /// The halves are here.
+    /// The children have started on this shard.
     pub(crate) fn part(&self) {
         assert!(self.is_split(), "children start only after the parent has stopped");
         self.is_parted.set(true);
@@ -199,7 +199,7 @@ impl Life {
         self.is_parted.get()
     }
 
-    /// Whether the disk had no room when the content was copied last.
+    /// Records whether the last snapshot transfer ran out of disk space.
     pub(crate) fn set_lacks_room(&self, lacks_room: bool) {
         self.lacks_room.set(lacks_room);
     }
@@ -208,7 +208,7 @@ impl Life {
         self.lacks_room.get()
     }
 
-    /// It has missed that it was split; yields since when that is noticed.
+    /// Records that it has missed a split. Returns when that was first detected.
     pub(crate) fn miss_split(&self, now: Time) -> Time {
         let since = self.missed_since.get().unwrap_or(now);
         self.missed_since.set(Some(since));

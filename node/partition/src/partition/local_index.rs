@@ -1,4 +1,4 @@
-//! Local indexes: their rows stand beside the items of a collection, in the order of another attribute.
+//! Local indexes. Their rows are stored in the item collection, sorted by another attribute.
 
 use super::{Page, Partition, RangeRequest};
 use crate::changelog::derived_rows::row_key;
@@ -12,9 +12,9 @@ use evenkeel_model::key::successor;
 use evenkeel_storage::limits::PAGE_MEMORY_BYTES_MAX;
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// A page of a range of a local index, whose bounds are keys of that index. If it is `whole`, each row is answered with
-    /// its item of the table, and these items count for the size of the page, too. It is `strong`ly consistent, or from what
-    /// is applied here.
+    /// Reads a page of a local index, with bounds given as index keys. With `whole`, returns each row's base item,
+    /// which also counts towards the page size. With `strong`, the read is strongly consistent; otherwise it uses the
+    /// applied state.
     ///
     /// # Errors
     /// See [`ReadError`]. [`ReadError::NotCaughtUp`]: this member does not know the index yet.
@@ -74,8 +74,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(page)
     }
 
-    /// How many bytes of data there are with the partition key of this key, those of local indexes included. What was
-    /// written since the last merge is left out.
+    /// The size in bytes of this key's item collection, including local indexes. Excludes writes since the last flush.
     ///
     /// # Errors
     /// See [`ReadError`].

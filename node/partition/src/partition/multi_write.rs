@@ -1,4 +1,4 @@
-//! Several items and rows beside them in one entry. Their latches are held, and the caller has looked at their locks.
+//! Writes several items and system rows in one entry. The caller holds their latches and has checked their locks.
 
 use super::encoding::checked;
 use super::write::{Proposal, stamped};
@@ -14,32 +14,32 @@ use evenkeel_model::changes::{Cause, Head};
 use evenkeel_storage::{Entry, Operation, Operations};
 use std::rc::Rc;
 
-/// An item that takes the place of another one.
+/// The replacement of one item.
 pub(crate) struct Write {
     pub key: Rc<[u8]>,
     /// The newest image before.
     pub before: Option<Image>,
-    /// As `model::encode_item` made it; nothing to delete what is there.
+    /// Encoded by `model::encode_item`; `None` for a delete.
     pub item: Option<Vec<u8>>,
     pub cause: Cause,
 }
 
-/// Rows that the same entry changes, and what it says.
+/// Additional rows and metadata of the same entry.
 #[derive(Default)]
 pub(crate) struct Beside {
     /// Keys with their images, to be stamped. The head of the feed may be among them if its latch is held.
     pub put: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Keys of rows that go.
+    /// Keys of rows to delete.
     pub delete: Vec<Vec<u8>>,
-    /// Images of changes, which get the next turns of the feed.
+    /// Images of changes, which get the next feed positions.
     pub changes: Vec<Vec<u8>>,
-    /// What transactions have left behind the entry, if that is different.
+    /// The transaction state after the entry, if it changes.
     pub standing: Option<Standing>,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Proposes all of it with what follows from it, as [`Partition::write`] does for one item. Whether the items can stand
-    /// in indexes was checked before; where they cannot, they are left out.
+    /// Proposes the writes with their derived rows, like [`Partition::write`]. The items were validated earlier, and
+    /// are omitted from any index for which they are invalid.
     ///
     /// # Errors
     /// See [`WriteError`]; nothing was done.

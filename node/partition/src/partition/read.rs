@@ -1,6 +1,6 @@
-//! The read path: strongly consistent under the lease, eventually consistent from what is applied.
+//! The read path: strongly consistent under the lease, eventually consistent from the applied state.
 //!
-//! Whether this member may answer is checked before the data is read, and again just before the answer leaves.
+//! Whether this replica may serve the read is checked before reading the data and again just before responding.
 
 use super::{Image, Partition};
 use crate::error::ReadError;
@@ -15,21 +15,21 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// How long a read waits for a leader to be sure that it leads.
+/// How long a read waits for the leader to obtain its lease.
 const LEASE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// A range of encoded keys to be read.
 #[derive(Clone)]
 pub struct RangeRequest<'a> {
-    /// The least key wanted.
+    /// The inclusive lower bound.
     pub lower: &'a [u8],
-    /// The least key behind the range; nothing for no end.
+    /// The exclusive upper bound, if any.
     pub upper: Option<&'a [u8]>,
     /// Whether to begin at the upper end.
     pub reverse: bool,
-    /// Most items wanted.
+    /// Maximum items.
     pub items_max: usize,
-    /// Most data wanted, by DynamoDB's item sizes; the item that reaches it is the last one.
+    /// Maximum data by DynamoDB's item sizes. The item that reaches it is the last.
     pub bytes_max: usize,
     /// The condition for an item to be in the page. Items that do not meet it count towards the limits all the same.
     pub filter: Option<ConditionView<'a>>,
@@ -48,15 +48,15 @@ impl RangeRequest<'_> {
 pub struct Page {
     /// The slot up to which the log was applied when the page was read.
     pub applied: Slot,
-    /// Keys and stored items, in the order asked for.
+    /// Keys and stored items, in the requested order.
     pub items: Vec<(Rc<[u8]>, Image)>,
-    /// Whether the range holds more behind the last item that was examined.
+    /// Whether the range continues after the last examined item.
     pub more: bool,
     /// How many items were examined, whether they are in the page or not.
     pub scanned: usize,
     /// Their size by DynamoDB's rules.
     pub scanned_bytes: u64,
-    /// The key of the item examined last. Another place if nothing was found up to there and the range goes on behind it.
+    /// The last examined key, or a resume position if nothing was found up to there and the range continues.
     pub last: Option<Rc<[u8]>>,
 }
 
@@ -80,7 +80,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         !self.is_closed() && self.has_content().is_ok()
     }
 
-    /// Whether this member may answer strongly consistent reads now; if so, in which reign.
+    /// The current term, if this member may serve strongly consistent reads now.
     pub(crate) fn may_read(&self) -> Option<u64> {
         if self.is_split() {
             return None;
@@ -91,7 +91,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         group.replica.may_read(now, &facts).then(|| self.life.term())
     }
 
-    /// If this member leads, waits briefly until it is sure that it does.
+    /// If this member leads, waits briefly for the lease.
     pub(crate) async fn readable(&self) -> Result<u64, ReadError> {
         if let Some(reign) = self.may_read() {
             return Ok(reign);
@@ -121,9 +121,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let group = self.group.borrow();
         let kind = group.replica.configuration().kind(group.replica.member().id);
         let has_tree = kind == Some(MemberKind::Storage) || self.errs(mistakes::LOG_REPLICA_READ);
-        // A founder that was away when its partition began with content has yet to copy that.
+        // An initial member that was down during the restore still needs a snapshot.
         let has_begun = self.row.generation != Generation::WITH_CONTENT || self.applied() > Slot(0);
-        // One that was replaced keeps its copy for a while, but hears of no write any more.
+        // A replaced replica keeps its data for a while but receives no more writes.
         if has_tree && has_begun && !self.life.rests() && !self.life.is_removed() && !self.is_split() {
             return Ok(());
         }
@@ -143,7 +143,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(image)
     }
 
-    /// The stored item of a key from what is applied here: as of some moment not long ago.
+    /// The stored item of a key, eventually consistent.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -176,7 +176,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(page)
     }
 
-    /// A page of a range from what is applied here: as of some moment not long ago.
+    /// A page of a range, eventually consistent.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -186,8 +186,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.page(request, INDEX_TABLE).await
     }
 
-    /// Waits until more than `after` is applied, `patience` has passed, or the partition closes; yields
-    /// the slot applied last.
+    /// Waits until a slot beyond `after` is applied, `patience` expires, or the partition closes. Returns the applied
+    /// slot.
     pub async fn changed(&self, after: Slot, patience: Duration) -> Slot {
         // The answer is the same whether time ran out or not.
         let _ = self.hub.runtime.within(patience, self.until_changed(after)).await;

@@ -1,8 +1,7 @@
-//! Pages of a range. Rows that a reader does not want are left out: those of other indexes, and what the partition keeps
-//! beside its items.
+//! Range scans, which skip system rows and the rows of other indexes.
 //!
-//! The margin is never read, however much is kept there. Behind a row of another index, reading goes on where that index
-//! ends.
+//! The system range is never read, whatever its size. At a row of another index, the scan seeks to the end of that
+//! index.
 
 use super::{Image, Page, Partition, RangeRequest};
 use crate::error::ReadError;
@@ -18,7 +17,7 @@ use evenkeel_storage::limits::PAGE_MEMORY_BYTES_MAX;
 use std::cmp::Ordering;
 use std::rc::Rc;
 
-/// Once what was left out has taken so much memory, a page ends with what it has, and its reader goes on from there.
+/// A page ends early once its skipped rows reach this size. The reader resumes from there.
 const LEFT_OUT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// A key and a stored image.
@@ -30,7 +29,7 @@ struct Stretch {
     upper: Option<Vec<u8>>,
 }
 
-/// What was read for a page and is not in it.
+/// The rows read for a page but skipped.
 #[derive(Clone, Copy, Default)]
 struct LeftOut {
     rows: usize,
@@ -80,7 +79,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(page)
     }
 
-    /// The parts of a range that are read, in this order: what lies here, and not in the margin.
+    /// The subranges to read, in order: within this partition and outside the system range.
     fn stretches(&self, request: &RangeRequest<'_>) -> [Option<Stretch>; 2] {
         let lower = request.lower.max(&self.row.lower).to_vec();
         let upper = match (request.upper, self.row.upper.as_deref()) {
@@ -108,7 +107,7 @@ impl Stretch {
         self.upper.as_ref().is_some_and(|upper| *upper <= self.lower)
     }
 
-    /// Asks for what a page has room for. As many rows as were left out so far may be left out again.
+    /// Builds a query for the page's remaining capacity, plus as many rows as were skipped so far.
     fn query(&self, request: &RangeRequest<'_>, page: &Page, left_out: LeftOut) -> storage::RangeQuery {
         let bytes_max = (request.bytes_max as u64).saturating_sub(page.scanned_bytes);
         storage::RangeQuery {
@@ -120,7 +119,7 @@ impl Stretch {
         }
     }
 
-    /// Goes on behind a row for a reader of this index.
+    /// Advances past a row, for a reader of this index.
     fn go_on(&mut self, row: &[u8], index: u8, reverse: bool) {
         let next = next_of(row, index, reverse);
         match reverse {
@@ -149,7 +148,7 @@ impl Page {
             || self.memory_bytes() >= PAGE_MEMORY_BYTES_MAX
     }
 
-    /// Leaves as many rows as there is room for; returns whether there were more.
+    /// Truncates the rows to the page's remaining capacity. Returns whether any were dropped.
     fn cut(&self, rows: &mut Vec<Row>, request: &RangeRequest<'_>) -> bool {
         let (mut count, mut item_bytes, mut bytes) = (self.scanned, self.scanned_bytes, self.memory_bytes());
         let has_room = |(key, image): &&Row| {
@@ -167,7 +166,7 @@ impl Page {
         is_cut
     }
 
-    /// Takes in rows that were examined, and keeps those that the filter wants.
+    /// Counts examined rows and keeps those that match the filter.
     fn take(&mut self, mut rows: Vec<Row>, filter: Option<ConditionView<'_>>) -> Result<(), ItemError> {
         self.scanned += rows.len();
         self.scanned_bytes += rows.iter().map(|(_, image)| stored_item_bytes(image)).sum::<u64>();
@@ -195,7 +194,7 @@ impl Page {
     }
 }
 
-/// The index in whose rows a key stands.
+/// The index that a key belongs to.
 fn index_of(key: &[u8]) -> Option<u8> {
     key.get(collection_of(key)?.len()).copied()
 }
@@ -217,7 +216,7 @@ fn leave_out(rows: &mut Vec<Row>, index: u8) -> LeftOut {
     left_out
 }
 
-/// Where the next rows of an index may be, behind a row of another one in the same collection. Nothing if it is not one.
+/// The key to seek to after a row of another index in the same collection. `None` for any other row.
 fn next_of(row: &[u8], index: u8, reverse: bool) -> Option<Vec<u8>> {
     let (collection, found) = (collection_of(row)?, index_of(row)?);
     if usize::from(found) > LOCAL_INDEXES_MAX {

@@ -1,9 +1,7 @@
-//! The write path: a condition is checked against the newest proposed image, then the write is proposed, then it waits
-//! until it is chosen.
+//! The write path: evaluate the condition on the newest proposed image, propose the write, and wait until it is chosen.
 //!
-//! Nothing is awaited between a write's read under the latch of its key and its proposal, and leadership is checked
-//! again there. An answer that reveals a write which is not chosen yet waits until it is. This module knows nothing of
-//! messages or of the log's records.
+//! Nothing is awaited between the latched read and the proposal, where leadership is checked again. A response that
+//! reveals an unchosen write waits until it is chosen. This module knows nothing of messages or WAL records.
 
 use super::encoding::made_of;
 use super::{Image, Partition};
@@ -25,7 +23,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
 
-/// An entry that is proposed: its slot, and the reign it belongs to.
+/// A proposed entry's slot and leader term.
 #[derive(Clone, Copy)]
 pub(crate) struct Proposal {
     pub slot: Slot,
@@ -35,53 +33,53 @@ pub(crate) struct Proposal {
 /// What is known of the item that a write replaces.
 #[derive(Clone, Copy)]
 pub(crate) enum Before<'a> {
-    /// Nobody has looked.
+    /// It has not been read.
     Unread,
     /// The newest image, if there is one.
     Read(Option<&'a Image>),
-    /// The same, and there is no room for a larger item.
+    /// The same, and the item collection has no space for a larger item.
     Full(Option<&'a Image>),
 }
 
 /// How a write begins, once its key's latch is held.
 enum Start {
-    /// The write has been made before.
+    /// The write was already applied.
     Known(Outcome),
     /// The write is to be proposed, to replace this image.
     Before(Newest),
 }
 
-/// What a write is charged by: the sizes of the item before and after it, by DynamoDB's rules, in bytes. An item that is
-/// not there has none; nothing is known of an item that the write did not have to look at.
+/// The billable sizes of the old and new item in bytes, by DynamoDB's rules. An absent item has size 0; the size is
+/// unknown if the write did not have to read the item.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// Of the item before.
+    /// The old item's size.
     pub old: Option<u64>,
-    /// Of the item after.
+    /// The new item's size.
     pub new: Option<u64>,
 }
 
 /// A durable write.
 #[derive(Clone, Debug)]
 pub struct Written {
-    /// Where it stands in the partition's log.
+    /// Its slot in the partition's log.
     pub slot: Slot,
-    /// The stored item it replaced, or its outline, if that was asked for and there was one.
+    /// The old item or its size-only header, if requested and present.
     pub old: Option<Image>,
-    /// The stored item that is there now, or its outline, if that was asked for and there is one.
+    /// The new item or its size-only header, if requested and present.
     pub new: Option<Image>,
-    /// The sizes of both; unknown if the write had been made before.
+    /// The sizes of both; unknown for a replay.
     pub sizes: Sizes,
 }
 
-/// What came of a write on terms.
+/// The outcome of a possibly conditional write.
 #[derive(Clone, Debug)]
 pub enum Outcome {
     /// It is durable.
     Written(Written),
     /// The condition does not hold; nothing was written.
     ConditionFailed {
-        /// The stored item it was checked against, if that was asked for and there is one.
+        /// The item it was evaluated on, if requested and present.
         old: Option<Image>,
         /// The size of that item.
         sizes: Sizes,
@@ -90,53 +88,52 @@ pub enum Outcome {
 
 /// Why an entry was not proposed; nothing was done.
 pub(crate) enum NotProposed {
-    /// The engine does not take it.
+    /// The engine rejected it.
     Engine(storage::Refused),
-    /// Consensus does not take it.
+    /// Consensus rejected it.
     Group(paxos::Refused),
 }
 
-/// What a write makes of an item.
+/// The operation of a write.
 #[derive(Clone, Copy)]
 pub enum Change<'a> {
-    /// The item, as `model::encode_item` made it, takes the place of the one before.
+    /// Replaces the item with one encoded by `model::encode_item`.
     Put(&'a [u8]),
     /// The item is removed; there need not be one.
     Delete,
-    /// The item is changed, or made from its key attributes.
+    /// Updates the item, or creates it from its key attributes.
     Update {
         /// What is changed.
         program: UpdateView<'a>,
-        /// The key attributes, as `model::encode_item` made them.
+        /// The key attributes, encoded by `model::encode_item`.
         key_item: &'a [u8],
     },
 }
 
-/// The terms of a write: its conditions, and what its answer must contain.
+/// A write's options: its conditions and return values.
 #[derive(Clone, Copy, Default)]
 pub struct Terms<'a> {
     /// The condition that the present item must meet.
     pub condition: Option<ConditionView<'a>>,
-    /// How much of the old item the answer must contain.
+    /// How much of the old item to return.
     pub return_old: Wanted,
-    /// How much of the new item the answer must contain.
+    /// How much of the new item to return.
     pub return_new: Wanted,
-    /// Whether a failed condition is to be answered with the item that failed it.
+    /// Whether to return the current item if the condition fails.
     pub return_old_on_failure: bool,
-    /// Names the write, so that repeating it applies it once and gives the first outcome.
+    /// The idempotency token: a retry is applied once and returns the first outcome.
     pub token: Option<RequestToken>,
     /// Whether an earlier attempt of the write may have arrived.
     pub is_repeated: bool,
-    /// The reign in which the write must be made ([`Partition::reign`]), so that what was read in that reign still
-    /// holds.
+    /// Fences the write to this leader term ([`Partition::reign`]), so that reads from that term are still valid.
     pub reign: Option<u64>,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Replaces the item of a key; `item` is as `model::encode_item` made it. Durable when it returns.
+    /// Puts an item encoded by `model::encode_item`. Durable on return.
     ///
     /// # Errors
-    /// See [`WriteError`]; only [`WriteError::Log`] leaves the outcome unknown.
+    /// See [`WriteError`]. `WriteError::Unknown` and [`WriteError::Log`] leave the outcome unknown.
     pub async fn put(&self, key: &[u8], item: &[u8]) -> Result<(), WriteError> {
         self.write(key, Change::Put(item), Terms::default()).await.map(drop)
     }
@@ -165,7 +162,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.lead().await?;
         self.retention().spare_room().await?;
         let key: Rc<[u8]> = Rc::from(key);
-        // In memory of their own, because few tables need them.
+        // Boxed, because few tables need them.
         if self.locks.are_any() {
             Box::pin(self.transactions().until_unlocked(&key)).await?;
         }
@@ -211,7 +208,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(Outcome::Written(Written { slot: proposal.slot, old, new, sizes }))
     }
 
-    /// The answer to a write whose condition does not hold.
+    /// The response to a write whose condition fails.
     async fn condition_failed(
         &self,
         newest: Newest,
@@ -228,7 +225,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(Outcome::ConditionFailed { old, sizes })
     }
 
-    /// Waits until this member leads, if nobody else can.
+    /// Waits until this member leads, if no other member can.
     pub(crate) async fn lead(&self) -> Result<(), WriteError> {
         if self.awaits_clock(&self.group.borrow()) {
             Box::pin(self.hub.clock.verify(&self.hub.runtime)).await;
@@ -254,8 +251,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         .await
     }
 
-    /// What a write finds when its key's latch is held: its own outcome, if it has been made before, or what
-    /// it changes, if it `reads` that.
+    /// Under the key's latch, returns the recorded outcome of a replay, or else the current image if the write `reads`
+    /// it.
     async fn start(&self, key: &Rc<[u8]>, terms: Terms<'_>, reads: bool) -> Result<Start, WriteError> {
         let Some(token) = terms.token else {
             return Ok(Start::Before(self.newest(key).await.map_err(WriteError::from_read)?));
@@ -296,9 +293,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.engine.newest(self.row.id, key).await.map_err(|error| self.repair().cannot_read(error))
     }
 
-    /// Waits until the entry proposed for a slot in this reign is applied, and until this member is sure that it leads.
-    /// Every answer that reveals the entry waits for this, because the entry may still be lost, or may be outdated
-    /// already.
+    /// Waits until this term's entry in a slot is applied and this member holds the lease. Every response that reveals
+    /// the entry waits for this, because the entry could still be lost or already be stale.
     pub(crate) async fn settled(&self, pending: Option<Slot>, reign: u64) -> Result<(), WriteError> {
         if let Some(slot) = pending {
             self.life.chosen(Proposal { slot, reign }).await?;
@@ -335,8 +331,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         })
     }
 
-    /// Gives the write its slot and hands it to consensus, which writes it and sends it at the same moment. Nothing is
-    /// awaited here, so what was read under a latch still holds if the reign is the same.
+    /// Assigns a slot and passes the write to consensus, which persists and sends it concurrently. Nothing is awaited,
+    /// so a latched read remains valid within the term.
     fn propose(
         &self,
         key: &Rc<[u8]>,
@@ -361,7 +357,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 item.map(|(bytes, _)| bytes),
                 Cause::Request,
             )?,
-            // The table has got something to do since this write began. Whoever sent it tries again.
+            // The table has gained a feature since this write began. The client retries.
             (Some(task), Before::Unread) if task.has_consequences() => {
                 return Err(storage::Refused::Busy.into());
             }
@@ -409,7 +405,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.life.halted_by().map_or(Ok(()), Err)
     }
 
-    /// The answer to a write of items whose entry was not proposed.
+    /// The error for an item write whose proposal was rejected.
     pub(super) fn not_written(&self, refused: NotProposed) -> WriteError {
         match refused {
             NotProposed::Group(paxos::Refused::SwapPending | paxos::Refused::Full) => WriteError::Unchosen,
@@ -417,7 +413,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
     }
 
-    /// The answer to an order whose entry was not proposed.
+    /// The error for a command whose proposal was rejected.
     pub(crate) fn not_proposed(&self, refused: NotProposed) -> WriteError {
         match refused {
             NotProposed::Engine(refused) => refused.into(),
@@ -468,7 +464,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 }
 
-/// An encoded item with its place in the log.
+/// Stamps an encoded item with its slot and timestamp.
 pub(crate) fn stamped(item: &[u8], header: StoredHeader, slot: Slot, timestamp: Timestamp) -> Image {
     let mut image: Image = Rc::from(item);
     let unique = Rc::get_mut(&mut image).expect("made on the line above");
@@ -481,7 +477,7 @@ fn size(item: &Option<Image>) -> u64 {
     item.as_deref().map_or(0, stored_item_bytes)
 }
 
-/// The part of an item that an answer contains.
+/// The part of an item that a response contains.
 fn told(item: Option<Image>, wanted: Wanted) -> Option<Image> {
     match wanted {
         Wanted::Nothing => None,

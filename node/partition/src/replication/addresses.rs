@@ -1,4 +1,4 @@
-//! Where the members of a group live, and what its consensus asks about that.
+//! Member addresses, and the environment that consensus queries.
 
 use crate::format::membership::Membership;
 use crate::format::note::Note;
@@ -8,26 +8,26 @@ use evenkeel_model::{Generation, PartitionId, Place, Slot};
 use evenkeel_paxos::{Anchor, Configuration, EntryKind, Facts, Grant, MemberId, Settings, Time};
 use evenkeel_storage::Entry;
 
-/// The members that this one has heard of, itself among them: where they live, and whether their content is whole.
+/// The address and damage state of each known member, including this one.
 #[derive(Default)]
 pub(crate) struct Places {
     known: Vec<Known>,
-    /// The group, while the roster of this core says which other cores it is shared with.
+    /// The group's id, while its peers are listed in the core's registry.
     listed: Option<PartitionId>,
 }
 
 struct Known {
     member: MemberId,
     place: Place,
-    /// The number of its core; nothing for this one.
+    /// Its core's peer number; `None` for this core.
     core: Option<usize>,
-    /// Until when its content is taken to be damaged.
+    /// Until when it is considered damaged.
     damaged_until: Time,
-    /// This member has told it that the log is chosen up to here.
+    /// The highest chosen slot sent to it.
     told: Slot,
 }
 
-/// What the replica asks its surroundings.
+/// The environment that the consensus replica queries.
 pub(crate) struct Surroundings<'a, R> {
     pub hub: &'a Hub<R>,
     pub places: &'a Places,
@@ -36,7 +36,7 @@ pub(crate) struct Surroundings<'a, R> {
 }
 
 impl Places {
-    /// Takes note of where a member lives.
+    /// Records a member's address.
     pub fn learn<R: Runtime>(&mut self, hub: &Hub<R>, member: MemberId, place: Place) {
         if self.place(member).is_none() {
             let (core, damaged_until) = (hub.peers.core(place), Time::default());
@@ -47,14 +47,14 @@ impl Places {
         }
     }
 
-    /// From now on the roster says where the members of this group are.
+    /// Lists this group's peers in the core's registry.
     pub(crate) fn enter<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId) {
         let mut roster = hub.roster.borrow_mut();
         self.cores().for_each(|core| roster.share(core, id));
         self.listed = Some(id);
     }
 
-    /// It does so no more.
+    /// Removes them from the registry.
     pub(crate) fn leave<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId) {
         let mut roster = hub.roster.borrow_mut();
         self.cores().for_each(|core| roster.share_no_more(core, id));
@@ -69,8 +69,7 @@ impl Places {
         membership.seats().for_each(|seat| self.learn(hub, seat.member, seat.place));
     }
 
-    /// Takes note of what an entry says that stands in the log of a partition, chosen or not: where members live, and
-    /// which halves may come.
+    /// Records the member addresses and expected children in a log entry, chosen or not.
     pub fn learn_from<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId, entry: &Entry) {
         match Note::of(entry) {
             Ok(Some(Note::Members(members))) => self.learn_all(hub, &members),
@@ -93,18 +92,18 @@ impl Places {
         self.known.iter().find(|known| known.member == member)
     }
 
-    /// Whether the content of a member is taken to be damaged.
+    /// Whether a member is considered damaged.
     pub fn is_damaged(&self, member: MemberId, now: Time) -> bool {
         self.known(member).is_some_and(|known| now < known.damaged_until)
     }
 
-    /// Takes the content of a member to be damaged until that time.
+    /// Marks a member as damaged until the given time.
     pub fn note_damage(&mut self, member: MemberId, until: Time) {
         let known = self.known.iter_mut().find(|known| known.member == member);
         known.into_iter().for_each(|known| known.damaged_until = until);
     }
 
-    /// Up to where this member has told another one that the log is chosen.
+    /// The highest chosen slot sent to a member.
     pub(crate) fn told(&self, member: MemberId) -> Slot {
         self.known(member).map(|known| known.told).unwrap_or_default()
     }
@@ -114,13 +113,13 @@ impl Places {
         known.into_iter().for_each(|known| known.told = known.told.max(chosen));
     }
 
-    /// The members with their places.
+    /// The members with their addresses.
     pub fn membership(&self, configuration: &Configuration) -> Membership {
         let places = configuration.ids().iter().map(|&id| self.place(id).unwrap_or_default()).collect();
         Membership { configuration: *configuration, places }
     }
 
-    /// An entry without operations: its content follows from its kind and place.
+    /// An entry without operations, fully determined by its kind and slot.
     pub(super) fn sealed(&self, slot: Slot, kind: &EntryKind) -> Entry {
         match kind {
             EntryKind::Swap(configuration) => {

@@ -15,7 +15,7 @@ use evenkeel_storage::{Entry, Position};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// Most entries in a chunk, which is sent as one message.
+/// Maximum entries per chunk, which is sent as one message.
 const CHUNK_ENTRIES_MAX: usize = 256;
 /// Unacknowledged log bytes in flight, as a number of full chunks.
 const WINDOW_CHUNKS: u64 = 4;

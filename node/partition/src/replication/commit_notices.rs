@@ -1,8 +1,7 @@
-//! Followers hear soon what is chosen, and so show it.
+//! Commit notices, which let followers apply and serve chosen writes promptly.
 //!
-//! Usually the next accept tells them. If none comes for a while, the leader sends each a small message, once. A group
-//! that writes without a pause needs none, and an idle one sends none. Support messages repeat the news later, because
-//! a message may be lost.
+//! The next accept usually carries the chosen slot. If none follows soon, the leader sends each follower one small
+//! message. Continuously busy and idle groups send none. Later heartbeats repeat the slot in case the notice is lost.
 
 use super::messages::plain;
 use super::{Group, Replication};
@@ -11,17 +10,17 @@ use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::{Message, Time};
 use std::collections::VecDeque;
 
-/// How long a leader waits for an accept that tells what is chosen. A follower is told after twice that time at most.
+/// How long a leader waits for an accept to carry the chosen slot. A follower is notified within twice this time.
 const PATIENCE_NS: u64 = 10_000_000;
 
-/// The groups led from a core whose followers may have to be told something, in the order in which that is due.
+/// Locally led groups that may owe a commit notice, in deadline order.
 #[derive(Default)]
 pub(crate) struct Notices {
     due: VecDeque<(Time, PartitionId)>,
 }
 
 impl Notices {
-    /// Adds a group that has chosen something; yields when it is due.
+    /// Adds a group with a new chosen slot. Returns its deadline.
     pub fn add(&mut self, now: Time, id: PartitionId) -> Time {
         let at = now.after(PATIENCE_NS);
         self.due.push_back((at, id));
@@ -33,17 +32,17 @@ impl Notices {
         self.due.front().map(|&(at, _)| at)
     }
 
-    /// Takes out some of the groups that are due.
+    /// Removes and returns up to `most` groups that are due.
     pub fn take(&mut self, now: Time, most: usize) -> Vec<PartitionId> {
         let due = self.due.iter().take(most).take_while(|&&(at, _)| at <= now).count();
         self.due.drain(..due).map(|(_, id)| id).collect()
     }
 }
 
-/// Up to where a message tells a member that the log is chosen.
+/// The chosen slot that a message conveys.
 pub(super) fn told_by(message: &Message, entry_count: usize) -> Slot {
     match *message {
-        // A follower relies on no more than what it has compared.
+        // A follower commits only as far as it has verified its log.
         Message::Accept { after, chosen, .. } => chosen.min(Slot(after.slot.0 + entry_count as u64)),
         Message::Commit { chosen } => chosen.slot,
         _ => Slot(0),
@@ -51,7 +50,7 @@ pub(super) fn told_by(message: &Message, entry_count: usize) -> Slot {
 }
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
-    /// Something was chosen: if this member leads, it sees to it that the others are told.
+    /// Schedules a commit notice, if this member leads.
     pub(super) fn notice_soon(self, group: &mut Group) {
         if group.notice.is_none() && group.leads() && !group.replica.is_sole() {
             group.notice = Some(group.replica.chosen().slot);
@@ -59,7 +58,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
     }
 
-    /// Tells the followers what is chosen, unless they were told meanwhile.
+    /// Sends the chosen slot to followers that have not received it meanwhile.
     pub(crate) fn give_notice(self) {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;

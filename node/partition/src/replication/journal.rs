@@ -1,13 +1,12 @@
-//! The writes under way of all partitions of a shard, in the order of the log. One task waits for them all, and has
-//! groups send what they have proposed.
+//! The in-flight writes of a shard's partitions, in WAL order. One task waits for all of them and sends the groups'
+//! proposals.
 //!
-//! That task runs when those that propose have had their turn. So a group sends everything that it has proposed in one
-//! turn in one message to each member. The log's writer is woken before, so the same entries are on their way to the
-//! disk by then.
+//! That task runs after the proposing tasks, so a group sends all proposals of one event loop turn in one message per
+//! member. The WAL writer is woken first, so the same entries are already on their way to disk.
 //!
-//! Frames become durable in order, so only the oldest write has to be waited for, and one wake-up serves every
-//! partition of a frame. Each is told once, however many of its writes are done and whatever lies between them. The
-//! journal knows nothing of what was written.
+//! Frames become durable in order, so the task waits only for the oldest write, and one wake-up serves every partition
+//! in a frame. Each is notified once, however many of its writes completed and however they were interleaved. The
+//! journal does not know what was written.
 
 use evenkeel_paxos::Token;
 use evenkeel_storage::{Durable, WalFailed};
@@ -18,12 +17,12 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// A partition that wants to hear when its writes are durable.
+/// A partition that is notified when its writes are durable.
 pub(crate) trait Writes {
     /// Sends the other members what has been proposed.
     fn send_proposed(&self);
 
-    /// Where the journal keeps the newest durable write that the partition has not been told of.
+    /// Holds the newest durable write not yet reported to the partition.
     fn untold(&self) -> &Cell<Option<Token>>;
 
     /// All writes up to this one are durable.
@@ -33,12 +32,12 @@ pub(crate) trait Writes {
     fn failed(&self, reason: &WalFailed);
 }
 
-/// The writes under way.
+/// The queue of in-flight writes.
 pub(crate) struct Journal<P> {
     waiting: RefCell<VecDeque<(Rc<P>, Token, Durable)>>,
     /// The partitions that have proposed something and not sent it.
     proposing: RefCell<Vec<Rc<P>>>,
-    /// The partitions to be told; only memory between two polls.
+    /// The partitions to notify; an empty reusable buffer between polls.
     done: RefCell<Vec<Rc<P>>>,
     waker: RefCell<Option<Waker>>,
     closed: Cell<bool>,
@@ -55,7 +54,7 @@ impl<P: Writes> Journal<P> {
         })
     }
 
-    /// Adds the newest write. Once the shard is gone, nobody waits for it.
+    /// Appends a write. After the shard has closed, it is never awaited.
     pub fn push(&self, partition: Rc<P>, token: Token, durable: Durable) {
         if self.closed.get() {
             return;
@@ -67,7 +66,7 @@ impl<P: Writes> Journal<P> {
         }
     }
 
-    /// Has a partition send what it has proposed, at the end of this turn.
+    /// Schedules sending a partition's proposals at the end of this event loop turn.
     pub fn send_later(&self, partition: Rc<P>) {
         if self.closed.get() {
             return;
@@ -79,7 +78,7 @@ impl<P: Writes> Journal<P> {
         }
     }
 
-    /// The shard is gone: nobody is told any more.
+    /// Stops all notifications, because the shard is gone.
     pub fn close(&self) {
         self.closed.set(true);
         drop(std::mem::take(&mut *self.waiting.borrow_mut()));
@@ -107,7 +106,7 @@ impl<P: Writes> Journal<P> {
         while let Some((partition, token, result)) = self.next_done(context) {
             match result {
                 Ok(()) => {
-                    // Writes of a partition are done in order, so the last one speaks for all.
+                    // A partition's writes complete in order, so the last covers all.
                     let before = partition.untold().replace(Some(token));
                     assert!(before <= Some(token), "writes become durable in order");
                     if before.is_none() {
@@ -131,7 +130,7 @@ impl<P: Writes> Journal<P> {
         proposing.drain(..).for_each(|partition| partition.send_proposed());
         let mut since = self.proposing.borrow_mut();
         if since.is_empty() {
-            // The memory is used again.
+            // Reuse the buffer.
             *since = proposing;
         }
     }
@@ -146,7 +145,7 @@ impl<P: Writes> Journal<P> {
     }
 }
 
-/// Tells partitions of their newest durable writes.
+/// Notifies partitions of their newest durable writes.
 fn tell<P: Writes>(partitions: &mut Vec<Rc<P>>) {
     for partition in partitions.drain(..) {
         let upto = partition.untold().take().expect("that is why it is in the list");

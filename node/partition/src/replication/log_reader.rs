@@ -1,8 +1,8 @@
-//! Reads the log back from the disk for members that lack more of it than memory holds.
+//! Reads the WAL for members that lag beyond the entries in memory.
 //!
-//! A core serves one such member at a time, because a node that comes back lacks something of every group. Those that
-//! copy the content instead do not wait for that. A log replica is read the log only while members change, because much
-//! of it may have to be read for a few entries.
+//! A core serves one such member at a time, because a returning node lags in every group. Members that need a snapshot
+//! instead do not queue. A log replica is served from the WAL only during a membership change, because a few entries
+//! may require a long read.
 
 use super::{Group, Replication, anchor, kind_of};
 use evenkeel_host::{Disk, Runtime};
@@ -14,14 +14,14 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// Lets tasks read one after the other, in the order in which they came.
+/// A FIFO queue that admits one reader at a time.
 #[derive(Default)]
 pub(crate) struct Turns {
     is_taken: Cell<bool>,
     waiting: RefCell<VecDeque<Waker>>,
 }
 
-/// The turn of one task, until it is dropped.
+/// A read permit, released on drop.
 struct Turn<'a>(&'a Turns);
 
 impl Turns {
@@ -45,12 +45,12 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// What a group reads back from the log.
+/// A group's WAL reads in progress.
 #[derive(Default)]
 pub(super) struct Reading {
-    /// For whom.
+    /// The members being served.
     members: Vec<MemberId>,
-    /// What is being handed on now, without holes.
+    /// The consecutive entries being passed to consensus.
     entries: Vec<(Entry, u128)>,
 }
 
@@ -62,7 +62,7 @@ impl Reading {
         is_new
     }
 
-    /// An entry that is being handed on, and its chained checksum.
+    /// One of those entries, with its chained checksum.
     pub(crate) fn entry(&self, slot: Slot) -> Option<(Entry, u128)> {
         let (first, _) = self.entries.first()?;
         let at = usize::try_from(slot.0.checked_sub(first.slot.0)?).ok()?;
@@ -71,19 +71,19 @@ impl Reading {
 }
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
-    /// Whether the log is read for a member that lacks what is behind a slot. If not, it has to copy the content.
+    /// Whether the entries after a slot are served from the WAL. If not, the member needs a snapshot.
     pub(super) fn may_read_back(self, group: &Group, to: MemberId, after: Slot) -> bool {
         self.engine().may_read_back(self.id(), after, self.always_read_bytes(group, to))
     }
 
-    /// So much of the log is read for a member, however short the content is.
+    /// This much WAL is read for a member even if a snapshot would be smaller.
     fn always_read_bytes(self, group: &Group, to: MemberId) -> u64 {
-        // Where one of the two has no content, there is no other way.
+        // If either side is a log replica, a snapshot is not an option.
         let is_without = group.is_log_replica() || group.replica.leads_log_replica(to);
         if is_without { u64::MAX } else { self.hub().config.read_back_bytes }
     }
 
-    /// Starts reading the log after a slot for a member that lacks it, unless that is under way.
+    /// Starts reading the WAL after a slot for a member, unless a read is in progress.
     pub(super) fn read_back(self, group: &mut Group, to: MemberId, after: Slot) {
         if !group.reading.start(to) {
             return;
@@ -105,7 +105,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         });
     }
 
-    /// Hands consensus what was read behind the slot `asked`. If there is nothing, the member has to copy the content.
+    /// Passes the entries read after slot `asked` to consensus. Without any, the member needs a snapshot.
     pub(super) fn hand_on(self, to: MemberId, asked: Slot, read: Option<ReadBack>) {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
@@ -142,7 +142,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         group.replica.step(now, Input::Loaded { to, after: anchor(after), entries }, &facts, out);
     }
 
-    /// Tells consensus that a member has to copy the content, or to begin anew if it has none.
+    /// Reports to consensus that a member needs a snapshot, or a log reset if it is a log replica.
     pub(crate) fn trimmed(self, group: &mut Group, to: MemberId, after: Slot, out: &mut Output) {
         let now = self.partition.now(&group.replica);
         let facts = self.partition.surroundings(&group.places);
@@ -155,7 +155,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 }
 
-/// What consensus keeps of an entry; nothing if no replica can have made it.
+/// An entry's consensus vote; `None` if no replica can have produced it.
 pub(super) fn vote_for(entry: &Entry, checksum: u128) -> Option<Vote> {
     Some(Vote { ballot: entry.ballot, checksum, kind: kind_of(entry)? })
 }

@@ -1,16 +1,15 @@
-//! Where the log of a member begins anew, and what the member knows from there on.
+//! Resets a member's log to a later base, with the state as of that base.
 //!
-//! A log replica is not sent what was chosen long ago: its log begins behind that. But it has to know what those entries
-//! have left besides items, as a member does that copies the content. So its leader sends it the end of a snapshot, in a
-//! piece without items:
+//! A log replica is not sent old chosen entries: its log starts after them. Like a snapshot receiver, it still needs
+//! the non-item state that they produced. The leader therefore sends a snapshot trailer in a piece without items:
 //!
 //! ```text
-//! leader   Piece: the state as of the base ──► the log replica begins there, with that state
-//!          Begin: the base ──────────────────► it answers that it has begun
+//! leader   Piece: the state as of the base ──► the log replica resets to that base and state
+//!          Begin: the base ──────────────────► it acknowledges the reset
 //! ```
 //!
-//! A `Begin` without its piece is passed over, and both are sent again. In such a `Begin`, `end` is the checksum of the
-//! base. Leaders of the release before leave it 0 and send no state. Log replicas of that release pass over the piece.
+//! A `Begin` without its piece is ignored, and both are resent. In such a `Begin`, `end` is the base's checksum.
+//! Leaders of the previous release leave it 0 and send no state, and its log replicas ignore the piece.
 
 use super::{Group, Replication, position};
 use crate::format::metadata::Metadata;
@@ -21,7 +20,7 @@ use evenkeel_paxos::{Anchor, Configuration, Input, MemberId, Message};
 use evenkeel_storage::{Durable, Refused};
 
 impl Group {
-    /// Whether this is a log replica that lacks a chosen entry, and so has to begin behind it.
+    /// Whether this is a log replica that lacks the chosen entry `base` and must reset to it.
     fn must_begin(&self, base: Anchor) -> bool {
         let is_behind = self.is_log_replica() && base.slot > self.replica.chosen().slot;
         is_behind && self.replica.checksum(base.slot) != Some(base.checksum)
@@ -29,8 +28,7 @@ impl Group {
 }
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
-    /// If this message tells a log replica where to begin, sends it the state as of there. Yields the `end` of the
-    /// message.
+    /// If this message resets a log replica, sends it the state at the new base. Returns the message's `end`.
     pub(super) fn send_state(self, group: &Group, to: MemberId, message: &Message) -> u128 {
         let Message::Begin { base, .. } = *message else { return 0 };
         if !group.replica.leads_log_replica(to) {
@@ -42,12 +40,12 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         base.checksum
     }
 
-    /// Whether this message tells a log replica to begin where it has not begun, because the state is still to come.
+    /// Whether this message resets a log replica to a base whose state has not arrived yet.
     pub(super) fn lacks_state(self, message: &Message, end: u128) -> bool {
         matches!(*message, Message::Begin { base, .. } if end != 0 && self.group.borrow().must_begin(base))
     }
 
-    /// Has a log replica begin behind `base`, with the state as of there.
+    /// Resets a log replica to `base` with the state at that point.
     pub(super) fn begin_with(self, base: Anchor, end: SnapshotEnd) {
         let Some((membership, ..)) = Metadata::decode(&end.state) else { return };
         {
@@ -61,7 +59,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         self.tell(Input::Installed { base, configuration: membership.configuration });
     }
 
-    /// Writes down that the log begins anew, and takes up what is known from there on.
+    /// Persists a log reset and adopts the new state.
     pub(super) fn write_begin(
         self,
         group: &mut Group,
@@ -77,7 +75,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         });
         let durable = match is_log_replica {
             true => self.engine().begin(self.id(), position(base), end.timestamp, &end.state)?,
-            // A flip has written it down.
+            // A checkpoint has already persisted it.
             false => self.engine().nothing_to_write(),
         };
         if let Some((membership, meta)) = Metadata::decode(&end.state) {

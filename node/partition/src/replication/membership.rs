@@ -1,5 +1,5 @@
-//! How new members come into the group: a number is reserved for each, it is made under that number
-//! ([`Shard::create_member`](crate::Shard::create_member)), and the group takes it in.
+//! Adding a member: an id is reserved, the replica is created with that id
+//! ([`Shard::create_member`](crate::Shard::create_member)), and the group admits it.
 
 use super::Surroundings;
 use crate::error::WriteError;
@@ -18,12 +18,12 @@ component! {
 }
 
 impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
-    /// Reserves a number for a new member. Nobody else gets it, whoever leads. A number that is reserved later and
-    /// used earlier makes it void. Chosen when it returns.
+    /// Reserves a member id that is unique across leaders. It becomes void if a later id is used first. Chosen on
+    /// return.
     ///
     /// # Errors
-    /// [`WriteError::NotLeader`], [`WriteError::Refused`] if another change is under way, or what a write may meet
-    /// while it waits. There is no number then, and a new one must be asked for.
+    /// [`WriteError::NotLeader`], [`WriteError::Refused`] if another change is in progress, or any error of a waiting
+    /// write. The caller must then reserve a new id.
     pub async fn reserve_number(self) -> Result<MemberId, WriteError> {
         self.partition.check_open()?;
         let reign = self.partition.life.term();
@@ -41,11 +41,11 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
         Ok(number)
     }
 
-    /// Begins to put a new member, made under a reserved number, in the place of another. It comes in once it holds
-    /// what is chosen; [`crate::Partition::redirect`] then lists it.
+    /// Starts replacing a member with one created under a reserved id. It is admitted once it has all chosen entries;
+    /// [`crate::Partition::redirect`] then lists it.
     ///
     /// # Errors
-    /// See [`Refused`]; [`Refused::Full`] also while its core is not known to read what this log says.
+    /// See [`Refused`]. Also [`Refused::Full`] while its core is not known to support this log's entry metadata.
     pub fn swap(self, remove: MemberId, add: Seat) -> Result<(), Refused> {
         self.check_reads(&[add])?;
         self.change_members(&[add], |replica, now, facts, out| {
@@ -62,7 +62,7 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
         Ok(())
     }
 
-    /// Up to which slot all members with trees hold the log durably, if this one leads and there is a log replica.
+    /// The slot that is durable on all storage replicas, if this member leads a group with a log replica.
     pub fn held_by_trees(self) -> Option<Slot> {
         self.group.borrow().replica.held_by_trees()
     }
@@ -81,20 +81,19 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
         Ok(())
     }
 
-    /// A member that does not know what the table has it do could come to lead, and would write without what follows.
+    /// A member without table feature support could become leader and omit derived rows.
     fn check_reads(self, add: &[Seat]) -> Result<(), Refused> {
         let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
         let says_nothing = self.group.borrow().meta.kept.is_none() && !self.partition.work.is_any();
         let reads = |seat: &Seat| {
-            // What a core reads is known once the two have spoken.
+            // A core's capabilities are known only after first contact.
             self.hub().peers.core(seat.place);
             seat.place == own || outbox.reads_duties(seat.place)
         };
         if says_nothing || add.iter().all(reads) { Ok(()) } else { Err(Refused::Full) }
     }
 
-    /// Takes in who the members of the group are, as one of them knows. If this one was replaced, it learns so, however
-    /// much of the log it lacks.
+    /// Applies the membership reported by a peer. A replaced member thus learns of its removal, however far it lags.
     pub fn hear_members(self, configuration: Configuration) {
         let from = self.partition.member();
         if configuration.has_removed(from) {
@@ -104,14 +103,14 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
         }
     }
 
-    /// Gives up a change that waits for these new members, or for any if none are named. Otherwise they might come in after
-    /// they were dropped.
+    /// Aborts a change that is waiting for these new members, or for any if none are given. They might otherwise be
+    /// admitted after being dropped.
     pub fn abandon(self, add: &[Seat]) {
         let added: Vec<MemberId> = add.iter().map(|seat| seat.member).collect();
         self.group.borrow_mut().replica.abandon(&added);
     }
 
-    /// Asks consensus for a change that may bring these members in, and does what it asks.
+    /// Requests a change that may add these members, and executes the resulting consensus actions.
     fn change_members<T>(
         self,
         add: &[Seat],
@@ -120,13 +119,13 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
         add.iter().for_each(|seat| group.places.learn(self.hub(), seat.member, seat.place));
-        // The only member of a group needs no time, but others may be about to come.
+        // A sole member needs no clock, but others may be about to join.
         let now = self.hub().now();
         let facts = self.partition.surroundings(&group.places);
         let changed = change(&mut group.replica, now, &facts, &mut group.out)?;
         if !add.is_empty() {
-            // What is said to a new member may be lost, and nobody asks for the change again: the leader must look after
-            // it, even if nothing else happens in the group.
+            // Messages to a new member may be lost and the change is not requested again, so the leader must retry even
+            // in an idle group.
             group.replica.step(now, Input::Tick, &facts, &mut group.out);
         }
         self.partition.replication().perform(group);

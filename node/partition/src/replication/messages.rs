@@ -1,7 +1,7 @@
-//! What a member sends to others, and what it takes from them.
+//! Sends and receives a replica's messages.
 //!
-//! Consensus knows entries by their checksums; their payloads are added here. What arrives is checked: entries must
-//! chain to the one that the message says they follow, and there must be room for them.
+//! Consensus knows entries only by checksum, so payloads are attached here. Incoming entries must chain to the
+//! message's anchor, and the engine must have space for them.
 
 use super::log_reader::vote_for;
 use super::parking::Append;
@@ -62,7 +62,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
     }
 
-    /// Followers are mostly sent the same entries. If that is so, sends a member those that another one was sent last.
+    /// Reuses the entries last sent to another follower if they match, as they usually do.
     fn repeat_entries(self, group: &Group, to: MemberId, message: &Message, votes: &[Vote]) -> bool {
         let (Some(place), Some(last)) = (group.places.place(to), votes.last()) else { return false };
         let (message, end) = (*message, last.checksum);
@@ -99,7 +99,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         self.loaded(group, to, begins, &self.votes_behind(after, upto), out);
     }
 
-    /// What consensus knows of the entries behind a slot, as far as they are in memory and fit into a message.
+    /// The votes for the in-memory entries after a slot, as many as fit into a message.
     fn votes_behind(self, after: Slot, upto: Slot) -> Vec<Vote> {
         let (mut votes, mut bytes) = (Vec::new(), 0);
         for slot in after.0 + 1..=upto.0 {
@@ -116,8 +116,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         votes
     }
 
-    /// Sends the others once more what they may lack of a log that has ended, because this leader answers nobody from
-    /// now on. If one of two members that hold the end dies, the halves need the third one.
+    /// Resends the tail of a log that has ended, because this leader is about to stop responding. If one of the two
+    /// members with the split entry dies, the children need the third.
     pub(crate) fn send_rest(self, group: &Group) {
         let (row, own, chosen) =
             (self.partition.row(), group.replica.member().id, group.replica.chosen().slot);
@@ -138,7 +138,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         Some(self.message(&group, to, plain(message)))
     }
 
-    /// Takes a message in, if its content matches its description.
+    /// Handles a message if its payload is consistent with its header.
     pub(crate) fn receive(self, place: Place, from: MemberId, to: MemberId, body: Body) {
         {
             let mut group = self.group.borrow_mut();
@@ -179,8 +179,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
     }
 
-    /// Entries to be appended: they must chain to what the message says they follow, and there must be room.
-    /// Returns the message if the engine does not admit its entries now.
+    /// Appends entries, which must chain to the message's anchor. Returns the message if the engine does not admit them
+    /// now.
     pub(super) fn receive_entries(self, append: Append) -> Option<Append> {
         let Append { from, message, entries, end } = append;
         let (ballot, after) = match message {
@@ -197,7 +197,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             votes.push(Vote { ballot, checksum, kind });
             before = Anchor { slot: entry.slot, checksum };
         }
-        // A new leader sends again what is not known to be chosen. What is here already takes no more room.
+        // A new leader resends entries not known to be chosen. Those already here need no more space.
         let known = self.partition.applied();
         let is_here = |(entry, vote): &(&Entry, &Vote)| {
             let is_same = |here: Position| here.checksum == vote.checksum;
@@ -221,7 +221,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         group.votes = votes;
         self.perform(group);
         if group.announcements == 0 {
-            // It does not rest before it knows what has become of them.
+            // Stay active until their outcome is known.
             self.announce(group);
         }
         None

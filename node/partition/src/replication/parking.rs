@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// Most bytes that all replicas of a core park.
+/// Maximum bytes parked by all replicas of a core.
 const PARKED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Interval between attempts to append parked entries.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);

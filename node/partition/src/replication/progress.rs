@@ -1,6 +1,6 @@
-//! How far a group has come with its log, for whoever follows a write on its way.
+//! A group's replication progress, for request tracing.
 //!
-//! Nothing on the write path knows of this: who follows a write looks again after each step of consensus.
+//! The write path is not instrumented: a tracer polls after each consensus step.
 
 use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
@@ -8,20 +8,19 @@ use evenkeel_model::{Place, Slot};
 use std::future::poll_fn;
 use std::task::Poll;
 
-/// How far a group has come with its log, as one member knows.
+/// A group's replication progress, as seen by one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The last slot of this member's log.
     pub end: Slot,
     /// The last slot that is chosen and applied here.
     pub applied: Slot,
-    /// Where each member lives, and up to which slot it is known to hold the log on its disk. Empty unless this member
-    /// leads.
+    /// Each member's address and last known durable slot. Empty unless this member leads.
     pub durable: Vec<(Place, Slot)>,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// How far it has come.
+    /// The current progress.
     pub fn progress(&self) -> Progress {
         let group = self.group.borrow();
         let at = |member| group.places.place(member).unwrap_or_default();
@@ -29,7 +28,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Progress { end: group.replica.end().slot, applied: self.applied(), durable: durable.collect() }
     }
 
-    /// Waits until it has come further than `before`.
+    /// Waits for progress beyond `before`.
     pub async fn progressed(&self, before: &Progress) -> Progress {
         poll_fn(|context| {
             let now = self.progress();

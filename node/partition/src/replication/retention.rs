@@ -1,17 +1,17 @@
-//! What stays of the log for the others while the group has a log replica.
+//! Log retention while a group has a log replica.
 //!
 //! ```text
-//! leader        counts up to where two members with trees hold the log durably, and tells all with its announcements
-//! log replica   holds what is behind that, in memory and in the log, and lets go of the rest
-//! others        keep their own log from there on, until it is half full: their trees hold it too
+//! leader             computes the slot that is durable on two storage replicas, and announces it
+//! log replica        retains the entries after it, in memory and in the WAL, and trims the rest
+//! storage replicas   retain their WAL from there until it is half full: their trees have the data too
 //! ```
 //!
-//! Usually that is a fraction of a second of writes. It is more while only one member with a tree is up. Then the log
-//! replica says so before its room runs out, the leader holds up writes, and the group needs another copy soon.
+//! That is usually a fraction of a second of writes, but grows while only one storage replica is up. The log replica
+//! then reports before it runs out of space, the leader throttles writes, and the group urgently needs another storage
+//! replica.
 //!
-//! A log replica that lacks entries which are no longer in its leader's memory begins anew behind the last chosen one:
-//! both members with trees hold them (`Replica::may_leap`). A new one begins there at once, whatever its leader has in
-//! memory (`replication/log_reset.rs`).
+//! A log replica that lacks entries no longer in the leader's memory resets to the last chosen one, since both storage
+//! replicas hold them (`Replica::may_leap`). A new log replica always starts there (`replication/log_reset.rs`).
 
 use super::{Group, anchor};
 use crate::error::WriteError;
@@ -27,50 +27,50 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-/// Least time between two reports of a log replica that holds much.
+/// Minimum interval between a log replica's backlog reports.
 const REPORTED_AGAIN_AFTER_NS: u64 = 20_000_000;
-/// How long a write waits at most while a log replica holds much.
+/// Maximum write delay while a log replica has a large backlog.
 const HELD_UP_MAX: Duration = Duration::from_millis(50);
 
-/// What a member knows of the part of the log that others need.
+/// A member's log retention state.
 pub(crate) struct Retained {
-    /// Two members with trees hold everything up to here durably.
+    /// Everything up to here is durable on two storage replicas.
     upto: Slot,
-    /// The slot behind which the engine was last told to keep the log.
+    /// The engine currently retains the log after this slot.
     kept_behind: Option<Slot>,
-    /// Of a log replica: the members as of the last entry that it has let go of.
+    /// On a log replica: the membership as of the last trimmed entry.
     members: Membership,
-    /// When this log replica may report again that it holds much.
+    /// When this log replica may next report its backlog.
     report_from: Time,
     /// The last such report, on the leader.
     report: Option<Report>,
 }
 
-/// A log replica holds much of what only one member with a tree has.
+/// A log replica's report of a large backlog that only one storage replica has.
 #[derive(Clone, Copy)]
 struct Report {
     from: MemberId,
-    /// It has let go of everything up to here.
+    /// It has trimmed up to here.
     behind: Slot,
     bytes: u64,
     bytes_max: u64,
-    /// After this time it would have reported again.
+    /// When the report expires.
     until: Time,
 }
 
 impl Retained {
-    /// What is known at a start, with the members as of the last applied entry.
+    /// The state at startup, with the membership as of the last applied entry.
     pub fn new(members: Membership) -> Retained {
         let (upto, report_from) = (Slot(0), Time::default());
         Retained { upto, kept_behind: None, members, report_from, report: None }
     }
 
-    /// The log begins anew, with these members.
+    /// Handles a log reset with this membership.
     pub fn begin(&mut self, members: Membership) {
         self.members = members;
     }
 
-    /// The members as of the last entry that a log replica has let go of.
+    /// The membership as of a log replica's last trimmed entry.
     pub fn members(&self) -> &Membership {
         &self.members
     }
@@ -82,7 +82,7 @@ impl Group {
         self.replica.member().kind == MemberKind::Log
     }
 
-    /// Whether a member has content to give, as far as is known here.
+    /// Whether a member may be a storage replica.
     pub fn may_have_tree(&self, id: MemberId) -> bool {
         self.replica.configuration().kind(id) != Some(MemberKind::Log)
     }
@@ -94,7 +94,7 @@ component! {
 }
 
 impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
-    /// If this member leads a group with a log replica, counts what two members with trees hold by now.
+    /// If this member leads a group with a log replica, recomputes the slot durable on two storage replicas.
     pub(super) fn count_held(self, group: &mut Group) {
         let held = group.replica.held_by_trees().filter(|&upto| upto > group.retained.upto);
         if let Some(upto) = held {
@@ -104,7 +104,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         }
     }
 
-    /// A member may have started anew, and forgotten what it was told.
+    /// Repeats the announcement, which a restarted member may have lost.
     pub(super) fn repeat_held(self) {
         let mut group = self.group.borrow_mut();
         if group.replica.held_by_trees().is_some() {
@@ -112,7 +112,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         }
     }
 
-    /// Tells the member on a core what two members with trees hold, if the group has a log replica.
+    /// The trim slot announcement for the member on a core, if the group has a log replica.
     pub(crate) fn held_announcement(self, core: usize) -> Option<GroupMessage> {
         let group = self.group.borrow();
         group.replica.held_by_trees().filter(|_| group.announcements > 0)?;
@@ -120,7 +120,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         Some(self.partition.replication().message(&group, to, Body::Held { upto: group.retained.upto }))
     }
 
-    /// Two members with trees hold everything up to this slot. That stays true, whoever says it.
+    /// Records that a slot is durable on two storage replicas. That stays true regardless of the sender.
     pub(super) fn hear_of_held(self, upto: Slot) {
         let mut group = self.group.borrow_mut();
         if upto > group.retained.upto {
@@ -132,7 +132,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         }
     }
 
-    /// Lets go of the entries that no other member needs. Only for log replicas.
+    /// Trims the entries that no other member needs. Log replicas only.
     pub(super) fn let_go(self, group: &mut Group) {
         assert!(group.is_log_replica(), "a storage replica applies entries before it releases them");
         let (chosen, Group { retained, meta, .. }) = (self.partition.applied(), group);
@@ -148,7 +148,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         });
     }
 
-    /// Keeps the log here for the others while there is a log replica. Only for members with trees.
+    /// Retains the log for other members while there is a log replica. Storage replicas only.
     pub(super) fn keep_back(self, group: &mut Group) {
         let has_log = group.replica.configuration().members().any(|member| member.kind == MemberKind::Log);
         let behind = has_log.then_some(group.retained.upto);
@@ -157,7 +157,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         }
     }
 
-    /// The chosen entry behind which the log here begins for others, and the members as of it.
+    /// The chosen entry after which this log can serve others, and the membership as of it.
     pub(super) fn beginning(self, group: &Group) -> (Anchor, Configuration) {
         match group.is_log_replica() {
             true => (anchor(self.engine().applied(self.id())), group.retained.members.configuration),
@@ -165,7 +165,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         }
     }
 
-    /// If this is a log replica that holds much, reports it to the leader.
+    /// Reports to the leader if this is a log replica with a large backlog.
     pub(super) fn report_held(self) {
         let (mut group, now) = (self.group.borrow_mut(), self.hub().now());
         if !group.is_log_replica() || now < group.retained.report_from {
@@ -184,7 +184,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         }
     }
 
-    /// A log replica holds much. If it does not know yet that it may let go of some of it, it is told.
+    /// Handles a log replica's backlog report, and responds if it may trim further.
     pub(super) fn hear_of_crowd(self, from: MemberId, behind: Slot, bytes: u64, bytes_max: u64) {
         let mut group = self.group.borrow_mut();
         if group.retained.upto > behind {
@@ -196,7 +196,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         }
     }
 
-    /// The report of a log replica that holds much, while that is so.
+    /// A log replica's backlog report, while it is current.
     fn crowd(self) -> Option<Report> {
         let group = self.group.borrow();
         let is_so = |report: &Report| {
@@ -215,10 +215,12 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         self.wait_for_log_replica().await
     }
 
-    /// Holds a write up while a log replica holds much, the longer the more it holds. The catalogue's writes go on: no
-    /// group gets another copy without them.
+    /// Delays a write while a log replica has a large backlog, longer as it grows. The catalogue is exempt, because all
+    /// repairs depend on it.
     ///
     /// # Errors
+    /// [`WriteError::LacksCopy`] if the log replica is full.
+    ///
     /// [`WriteError::LacksCopy`]: it has no room left.
     pub(crate) async fn wait_for_log_replica(self) -> Result<(), WriteError> {
         let crowd = self.crowd().filter(|_| self.id() != PartitionId::CATALOGUE);

@@ -1,4 +1,4 @@
-//! How a group stands, told to the [roster](crate::hub::roster) of its core after each step.
+//! Reports a group's status to its core's registry after each step.
 
 use super::{Group, Replication};
 use crate::hub::roster::Stand;
@@ -6,19 +6,19 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_paxos::{MemberKind, Standing, Time};
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
-    /// This member is one of the core's from now on.
+    /// Registers this replica with its core.
     pub(crate) fn enter(self) {
         let (id, mut group) = (self.id(), self.group.borrow_mut());
         self.hub().roster.borrow_mut().enter(id, !group.is_log_replica());
         group.places.enter(self.hub(), id);
-        // The time that it asked for may have come before it was one of them, and nobody told it.
+        // Its deadline may have fired, and been missed, before it was registered.
         self.hub().timers.set_alarm(id, group.alarm, group.alarm);
         assert!(self.partition.stand.get().is_none(), "a replica is registered once");
         self.partition.stand.set(Some(Stand::default()));
         self.tell_stand(&mut group);
     }
 
-    /// It is none any more, whoever still holds it.
+    /// Deregisters it, even if references to it remain.
     pub(crate) fn leave(self) {
         let Some(stand) = self.partition.stand.take() else { return };
         let (id, mut group) = (self.id(), self.group.borrow_mut());
@@ -27,7 +27,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         self.hub().roster.borrow_mut().leave(id, !group.is_log_replica(), stand);
     }
 
-    /// Something of this group may have changed. While nothing has, this costs next to nothing.
+    /// Updates the group's status. Nearly free if nothing has changed.
     pub(crate) fn tell_stand(self, group: &mut Group) {
         let Some(before) = self.partition.stand.get() else { return };
         self.partition.scrub().plan_mark(group);
@@ -47,15 +47,15 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             Standing::Follower(leader) => leader.is_some(),
             Standing::Candidate => false,
         };
-        // Consensus has set an alarm if it doubts the leader, or leads and misses others. Log replicas and strangers never
-        // stand for election, so they doubt nobody.
+        // Consensus sets a deadline if it suspects the leader, or leads and is missing followers. Log replicas and
+        // orphans never run for election, so they set none.
         let is_calm = has_leader && group.alarm.is_none() && own.kind == MemberKind::Storage && !is_outside;
         Stand {
             led: leads.then_some(members.version),
             is_unsettled: leads && !members.is_settled(),
             is_outside,
             is_restless: !is_calm,
-            // Its own damage lasts until the content is replaced, whatever time it is.
+            // Local damage does not expire; it lasts until the data is replaced.
             is_damaged: group.places.is_damaged(own.id, Time::default()),
         }
     }

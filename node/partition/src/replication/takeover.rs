@@ -1,5 +1,5 @@
-//! What a new leader finds in the log that it adopts, chosen or not: writes that may be repeated, and what its table has
-//! partitions do.
+//! What a new leader recovers from its adopted log, chosen or not: tokens of writes that may be retried, and table
+//! features.
 
 use super::{Group, Replication};
 use crate::format::note::Note;
@@ -9,7 +9,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
-    /// Begins a reign with the log as it is.
+    /// Starts a leader term from the current log.
     pub(super) fn adopt(self, group: &mut Group) {
         let id = self.id();
         let forgets = self.errs(mistakes::PENDING_TOKENS_FORGOTTEN);

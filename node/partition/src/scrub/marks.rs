@@ -1,12 +1,11 @@
-//! Marks: entries of a partition's log that say where a merge must end.
+//! Consistency points: log entries at which a flush must end.
 //!
-//! A mark changes nothing. Every member that holds content freezes its table when it applies the mark, and ends its
-//! next merge there ([`Engine::mark`]). So members can compare what their trees hold at the same slot. The leader makes
-//! a mark one interval after the last, if anything was written since. The first marks of a core's partitions are spread
-//! over an interval, and so are their merges. A core knows only of the marks that its leaders are to make, so a partition
-//! that nobody writes to costs nothing.
+//! They change no data. On applying one, each storage replica freezes its memtable and ends its next flush there
+//! ([`Engine::mark`]), so trees can be compared at the same slot. The leader writes one an interval after the last, if
+//! anything was written since. The first points of a core's partitions are staggered over an interval, and so are their
+//! flushes. A core tracks only scheduled points, so an idle partition costs nothing.
 //!
-//! Only the engine knows when a merge has ended at a mark; nothing here does.
+//! Only the engine knows when a flush has ended at a consistency point.
 //!
 //! [`Engine::mark`]: evenkeel_storage::Engine::mark
 
@@ -19,21 +18,21 @@ use evenkeel_model::{PartitionId, Slot, Timestamp};
 use evenkeel_paxos::{EntryKind, Time};
 use evenkeel_storage::Entry;
 
-/// A mark that is overdue when something is written is made within an interval divided by this, and so is one that was
-/// refused. So it covers more than one write.
+/// A consistency point that was rejected, or is overdue when a write arrives, follows within 1/N of an interval. It
+/// thus covers more than one write.
 const SOON_PART: u64 = 64;
 
-/// When a partition's log must be marked next.
+/// The schedule of a partition's consistency points.
 pub(crate) struct Marks {
     due: Time,
-    /// Something was written since the last mark.
+    /// Whether anything was written since the last point.
     is_changed: bool,
-    /// When the core will remind this member of the next mark.
+    /// The timer deadline of the next point.
     planned: Option<Time>,
 }
 
 impl Marks {
-    /// The marks of a partition that is taken up now; `is_changed` if its log may hold something behind the last mark.
+    /// The schedule of a newly opened partition. `is_changed` if its log may have writes after the last point.
     pub fn begin(id: PartitionId, now: Time, interval_ns: u64, is_changed: bool) -> Marks {
         Marks { due: now.after(spread(id, interval_ns)), is_changed, planned: None }
     }
@@ -43,13 +42,13 @@ impl Marks {
         self.is_changed |= !entry.operations.is_empty();
     }
 
-    /// A mark is applied.
+    /// Records an applied consistency point.
     fn reached(&mut self, next: Time) {
         (self.due, self.is_changed) = (next, false);
     }
 }
 
-/// A part of a span of time, another one for each partition.
+/// A per-partition offset within a time span.
 fn spread(id: PartitionId, span_ns: u64) -> u64 {
     id.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) % span_ns.max(1)
 }
@@ -59,7 +58,7 @@ fn mark_at(slot: Slot, timestamp: Timestamp) -> Entry {
 }
 
 impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
-    /// Has the core remind this member of its next mark, if it leads and something was written since the last one.
+    /// Schedules the next consistency point, if this member leads and has had writes since the last.
     pub(crate) fn plan_mark(self, group: &mut Group) {
         let is_wanted = group.marks.is_changed && group.leads();
         let Marks { due, planned, .. } = &mut group.marks;
@@ -74,12 +73,12 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         self.hub().timers.set_mark(self.id(), before, *planned);
     }
 
-    /// The core is to remind this member of no mark any more.
+    /// Cancels the scheduled consistency point.
     pub(crate) fn forget_mark(self, group: &mut Group) {
         self.hub().timers.set_mark(self.id(), group.marks.planned.take(), None);
     }
 
-    /// Marks the log: the time for which that was planned has come.
+    /// Writes the consistency point that is due.
     pub(crate) fn make_mark(self) {
         let (mut group, now) = (self.partition.group.borrow_mut(), self.hub().now());
         group.marks.planned = None;
@@ -94,7 +93,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         }
     }
 
-    /// Marks the log now, if this member leads and its log takes it; yields the slot of the mark.
+    /// Proposes a consistency point now, if this member leads and the log accepts it. Returns its slot.
     pub(super) fn mark_now(self) -> Option<Slot> {
         let mut group = self.partition.group.borrow_mut();
         if !group.leads() || group.is_paused() || self.partition.life.is_over() {
@@ -103,11 +102,11 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         self.partition.propose_next(&mut group, mark_at).ok()
     }
 
-    /// Everything up to a mark is applied; entries up to `chosen` are chosen.
+    /// Handles an applied consistency point. Entries up to `chosen` are chosen.
     pub(crate) fn reach_mark(self, group: &mut Group, mark: Slot, chosen: Slot) {
         group.marks.reached(self.hub().now().after(self.hub().config.mark_interval_ns));
-        // The members are known as of the last chosen entry. A swap behind the mark, or the end of the log, is not part
-        // of the state at the mark.
+        // The membership is known only as of the last chosen entry. A later swap or split is not part of the state at
+        // this point.
         let mut behind = (mark.0 + 1..=chosen.0).map(Slot);
         let is_swap =
             |(entry, _): (Entry, u128)| entry.lasting && matches!(kind_of(&entry), Some(EntryKind::Swap(_)));
@@ -116,7 +115,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
             return;
         }
         let state = group.state(!self.errs(mistakes::TOKENS_LOST_IN_CHECKPOINT));
-        // The engine counts the marks that it has to pass over.
+        // The engine counts the points that it must skip.
         if self.engine().mark(self.id(), &state).is_ok() && group.leads() {
             self.compare_at(group, mark);
         }

@@ -1,7 +1,7 @@
-//! Whoever knows from elsewhere what the copies of a partition must hold.
+//! An independent source of truth for the contents of replicas.
 //!
-//! Copies that differ tell only that one is wrong. With three of them the majority is probably right; a referee may know
-//! better. Copies that are equal may still differ from what it knows, so it can ask for those too.
+//! A mismatch shows only that one replica is wrong. With three, the majority is probably right, but a verifier may know
+//! better. Equal replicas may also differ from it, so it can poll for agreements too.
 
 use crate::shard::Shard;
 use evenkeel_host::{Disk, Runtime};
@@ -13,42 +13,42 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// How long copies wait for what a referee says, or for it to put one away.
+/// Timeout for a verifier's verdict, or for it to save a replica's data.
 pub(crate) const REFEREE_PATIENCE: Duration = Duration::from_secs(600);
-/// Most agreements that are kept until somebody asks for them.
+/// Maximum agreements kept until they are taken.
 const AGREED_MAX: usize = 1000;
 
-/// What a referee says, once it is known.
+/// The future of a verifier's response.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// Knows from elsewhere what the copies of a partition must hold.
+/// Knows independently what a partition's replicas must contain.
 pub trait Referee {
-    /// The [content hash](evenkeel_storage::Mark::content_hash) at a mark, if that is sure.
+    /// The [content hash](evenkeel_storage::Mark::content_hash) at a consistency point, if known for certain.
     fn hash_at<'a>(&'a self, row: &'a PartitionRow, mark: Slot) -> Answer<'a, Option<u128>>;
 
-    /// Keeps what the copy here holds, before it is replaced. It may give up, and does so after a while.
+    /// Saves the local replica's data before it is replaced. Best effort, with a timeout.
     fn put_away<'a>(&'a self, row: &'a PartitionRow) -> Answer<'a, ()>;
 }
 
-/// Copies of a partition that were found equal at a mark.
+/// A consistency point at which a partition's replicas were equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Agreed {
     /// The partition.
     pub partition: PartitionId,
     /// Its generation.
     pub generation: Generation,
-    /// The mark, and what all copies hold there.
+    /// The consistency point and the common hash.
     pub mark: Mark,
-    /// How many copies there were.
+    /// The number of replicas.
     pub copies: usize,
 }
 
-/// What was agreed on lately, the newest first, and one mark of each partition.
+/// Recent agreements, newest first, one per partition.
 #[derive(Default)]
 pub(crate) struct Agreements(RefCell<VecDeque<Agreed>>);
 
 impl Agreements {
-    /// All copies hold the same at a mark.
+    /// Records an agreement.
     pub fn add(&self, agreed: Agreed) {
         let mut all = self.0.borrow_mut();
         all.retain(|one| one.partition != agreed.partition);
@@ -58,8 +58,8 @@ impl Agreements {
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
-    /// Partitions led from here whose copies were all found equal at a mark since this was last asked, the newest mark first.
-    /// Where there is no [`Referee`], none is remembered. With one, a single copy agrees with itself.
+    /// Takes the agreements of locally led partitions since the last call, newest first. None are recorded without a
+    /// [`Referee`]. With one, a single replica agrees with itself.
     pub fn take_agreed(&self) -> Vec<Agreed> {
         self.core.hub.scrub.agreed.0.take().into()
     }

@@ -1,11 +1,11 @@
-//! What a member does when its content is damaged: it lets another one lead, and copies all of the content again.
+//! Repairs a replica with damaged data: it transfers leadership and rebuilds from a snapshot.
 //!
-//! Its log is whole, and so are its promises: it keeps its number and goes on voting. While it is damaged it keeps
-//! telling the others. A member that has heard this lately neither hands leadership to it nor copies from it. While it
-//! copies, it applies nothing (`snapshot/receiver.rs`) and leaves reads to the others.
+//! Its log and promises are intact, so it keeps its id and its vote. While damaged it periodically notifies its peers,
+//! which then neither transfer leadership to it nor fetch snapshots from it. During the rebuild it applies nothing
+//! (`snapshot/receiver.rs`) and leaves reads to the others.
 //!
-//! If no other member has whole content, as in a group of one, none of this helps. Then it goes on as it is: it answers
-//! what it can read, and refuses by name what it cannot.
+//! If no other replica is intact, as in a single-member group, it keeps running: it serves what it can read and returns
+//! a specific error for the rest.
 
 use crate::error::ReadError;
 use crate::message::Body;
@@ -26,7 +26,7 @@ component! {
 }
 
 impl<D: Disk, R: Runtime> Repair<'_, D, R> {
-    /// Takes note that the content here is damaged, and works on it until it is whole.
+    /// Marks the local data as damaged and starts repairing it.
     fn begin_to_mend(self) {
         let is_known = {
             let mut group = self.group.borrow_mut();
@@ -42,7 +42,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         }
     }
 
-    /// One round of work on damaged content; it is repeated after a while.
+    /// One round of the periodic repair loop.
     fn look_after_damage(self, may_copy: bool) {
         self.tell_of_damage();
         self.give_way();
@@ -51,8 +51,8 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         }
     }
 
-    /// If the content here only differs from that of others, has a [referee](crate::scrub::referee) keep it: perhaps it was right.
-    /// Yields whether that is over.
+    /// If the local data merely differs from the others', has the verifier save it, in case it was right. The returned
+    /// flag is set on completion.
     fn put_away(self) -> Rc<Cell<bool>> {
         let referee = self.hub().config.referee.clone();
         let differs = self.engine().damage(self.id()) == Some(Damage::Differs);
@@ -74,7 +74,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         others.for_each(|&id| self.partition.replication().send_body(&group, id, Body::Damaged));
     }
 
-    /// A member says that its content is damaged. This counts for as long as the next such message may take.
+    /// Handles a member's damage report, which is valid until the next one is due.
     pub(crate) fn hear_of_damage(self, from: MemberId) {
         let until = self.hub().now().after(self.hub().config.support.lease_ns);
         self.group.borrow_mut().places.note_damage(from, until);
@@ -83,7 +83,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         }
     }
 
-    /// Hands leadership to a member with whole content, if this one leads and there is one.
+    /// Transfers leadership to an intact member, if this one leads and there is one.
     pub(crate) fn give_way(self) {
         let heir = {
             let group = self.group.borrow();
@@ -96,15 +96,15 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         }
     }
 
-    /// A whole member that may lead although it waits for content, if this leader is damaged and cannot give that.
-    /// A log replica has all that it lacks, and a candidate fetches from there.
+    /// An intact member that may lead although it awaits a snapshot, which this damaged leader cannot supply. As a
+    /// candidate it fetches the missing entries from the log replica.
     fn lagging_heir(self, group: &Group) -> Option<MemberId> {
         let has_log = group.replica.configuration().members().any(|member| member.kind == MemberKind::Log);
         (group.leads() && has_log && self.partition.is_damaged())
             .then(|| self.whole_members(group).first().copied())?
     }
 
-    /// The other members that this core hears of and does not know to be damaged.
+    /// The reachable peers not known to be damaged.
     pub(super) fn whole_members(self, group: &Group) -> Vec<MemberId> {
         let (facts, now) = (self.partition.surroundings(&group.places), self.hub().now());
         let own = group.replica.member().id;
@@ -114,25 +114,24 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         group.replica.configuration().members().filter(is_whole).map(|member| member.id).collect()
     }
 
-    /// The member to copy content from: the leader, or another one if the leader's content is damaged, or if a log
-    /// replica speaks in its place. The leader may be a member that this one does not know of yet.
+    /// The snapshot source: the leader, or another member if the leader is damaged or a log replica responded in its
+    /// place. The leader may not be a known member yet.
     pub(crate) fn source(self, group: &Group, leader: Option<MemberId>) -> Option<MemberId> {
         let now = self.hub().now();
         let may_give =
             |&leader: &MemberId| !group.places.is_damaged(leader, now) && group.may_have_tree(leader);
         leader.filter(may_give).or_else(|| {
             let members = self.whole_members(group);
-            // A removed member answers nobody, so the choice is random: the next attempt may ask another one.
+            // A removed member never responds, so choose randomly and let the next attempt try another.
             let any = self.hub().runtime.random().checked_rem(members.len() as u64)?;
             members.get(usize::try_from(any).ok()?).copied()
         })
     }
 
-    /// The answer to a read that could not be carried out here. If damage is the cause, another member is asked to
-    /// lead, and the client is told to ask there, or to ask again in a moment.
+    /// The error for a failed local read. On damage, transfers leadership and has the client redirect or retry.
     pub(crate) fn cannot_read(self, error: storage::ReadError) -> ReadError {
         if self.partition.is_split() {
-            // Its halves have what was asked for.
+            // Its children have the requested data.
             return self.partition.redirect().into();
         }
         if !matches!(error, storage::ReadError::Tree(_)) || self.engine().damage(self.id()).is_none() {
@@ -148,7 +147,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         redirect.into()
     }
 
-    /// Whether another member may have whole content. A leader knows who is there; a follower may just have started.
+    /// Whether another member may be intact. A leader knows which are reachable; a follower may have just started.
     fn may_be_read_elsewhere(self) -> bool {
         let group = self.group.borrow();
         let (own, now) = (group.replica.member().id, self.hub().now());
@@ -160,7 +159,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     }
 }
 
-/// Starts mending partitions that are found to be damaged, until the shard is gone.
+/// Starts repairs of partitions found to be damaged, until the shard is gone.
 pub(crate) async fn keep_whole<D: Disk, R: Runtime>(
     engine: Engine<D, R>,
     partition: impl Fn(PartitionId) -> Option<Rc<Partition<D, R>>>,
@@ -170,7 +169,7 @@ pub(crate) async fn keep_whole<D: Disk, R: Runtime>(
     }
 }
 
-/// Looks after a partition until its content is whole or it is gone.
+/// Repairs a partition until it is intact or gone.
 async fn mend<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R, pause: Duration) {
     let Some(is_put_away) = partition.upgrade().map(|this| this.repair().put_away()) else { return };
     loop {

@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 
-/// What an outcome takes at most, with its part of the index.
+/// Maximum size of an outcome, including its index entry.
 pub(super) const OUTCOME_BYTES: usize = 64;
-/// Memory is given back if there is room for more outcomes than this.
+/// The queue shrinks only if its capacity exceeds this.
 const ROOM_MIN: usize = 256;
 
 /// The outcome of a write, without the bytes of items.
@@ -27,17 +27,17 @@ pub(super) struct Kept {
 
 const _: () = assert!(size_of::<Kept>() == 48);
 
-/// An item in an outcome: its size, if its bytes were not wanted.
+/// An item in an outcome: its size, unless its bytes were requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Brief(pub u32);
 
 impl Brief {
-    /// There was no item, or nobody asked for it.
+    /// The item was absent or not requested.
     const NONE: Brief = Brief(u32::MAX);
-    /// Its bytes were wanted, and are kept elsewhere.
+    /// Its bytes were requested and are stored elsewhere.
     pub const WHOLE: Brief = Brief(u32::MAX - 1);
 
-    /// An item, or its outline if only the size is wanted.
+    /// Summarizes an item or its size-only header.
     pub fn of(item: Option<&[u8]>) -> Brief {
         match item {
             None => Brief::NONE,
@@ -48,7 +48,7 @@ impl Brief {
         }
     }
 
-    /// What an answer contains of the item; nothing if its bytes are wanted and `image` no longer has them.
+    /// The item for a response. `None` if its bytes were requested and `image` no longer has them.
     pub fn told(self, image: Option<&Rc<[u8]>>) -> Option<Option<Rc<[u8]>>> {
         match self {
             Brief::NONE => Some(None),
@@ -62,9 +62,9 @@ impl Brief {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Aged {
     queue: VecDeque<Kept>,
-    /// The number of the oldest; those behind it are numbered on.
+    /// The number of the oldest; the rest are numbered consecutively.
     first: u32,
-    /// The numbers of all, by their tokens.
+    /// The numbers, indexed by token.
     numbers: HashTable<u32>,
     hasher: RandomState,
 }
@@ -95,7 +95,7 @@ impl Aged {
 
     pub fn push(&mut self, kept: Kept) {
         if self.queue.len() == self.queue.capacity() {
-            // Doubling it would take more memory than an outcome may.
+            // Doubling would exceed the memory budget per outcome.
             self.queue.reserve_exact(self.queue.len() / 16 + 8);
         }
         let number = self.first.wrapping_add(u32::try_from(self.queue.len()).expect("memory is bounded"));

@@ -1,17 +1,17 @@
-//! Tokens and outcomes as bytes.
+//! The encoding of tokens and outcomes.
 //!
 //! ```text
-//! token              session u128, sequence u64, lowest unanswered u64, what is wanted of the new item u32 (0 nothing,
-//!                    1 the item, 2 its size), old item u32 length + 1 or 0, then its bytes: of an item of which
-//!                    only the size is wanted, a header that says it
-//! outcomes           u64::MAX, version 2 u32, timestamp u64 of the last entry, nanoseconds u64 that had passed in the
-//!                    log, when the last one was made that was forgotten too early u64 + 1 or 0;
-//!                    count u32 of the sessions with a lowest sequence, for each session u128, lowest u64;
-//!                    count u32 of outcomes, for each by age: session u128, sequence u64, slot u64, when it was made
-//!                    u64 by the same nanoseconds, old and new item u32 each (`Brief`);
-//!                    count u32 of those with items, for each slot u64, old and new item as in a token
-//! version 1          timestamp and nanoseconds as above, count u32, for each by age: a token, slot u64, when it was
-//!                    made u64, new item as in a token
+//! token       session u128, sequence u64, lowest unacknowledged u64, requested part of the new item u32 (0 none,
+//!             1 item, 2 size), old item u32 length + 1 or 0, then its bytes (just a header if only its size is
+//!             requested)
+//! outcomes    u64::MAX, version 2 u32, last entry's timestamp u64, elapsed log time in nanoseconds u64, write time
+//!             of the last outcome evicted early u64 + 1 or 0;
+//!             count u32 of sessions with a lowest sequence, each: session u128, lowest u64;
+//!             count u32 of outcomes, each by age: session u128, sequence u64, slot u64, write time in log time u64,
+//!             old and new item u32 each (`Brief`);
+//!             count u32 of outcomes with items, each: slot u64, old and new item as in a token
+//! version 1   timestamp and log time as above, count u32, each by age: a token, slot u64, write time u64, new item
+//!             as in a token
 //! ```
 
 use super::aged::{Brief, Kept};
@@ -21,7 +21,7 @@ use evenkeel_model::item::Wanted;
 use evenkeel_model::{LogTime, Slot, Timestamp};
 use std::rc::Rc;
 
-/// Stands where version 1 has a timestamp; no timestamp has this value.
+/// A sentinel in the timestamp field of version 1. No timestamp has this value.
 const VERSIONED: u64 = u64::MAX;
 const VERSION: u32 = 2;
 
@@ -150,7 +150,7 @@ mod tests {
         });
     }
 
-    /// What programs up to commit 5fe4256 wrote down.
+    /// The format written by releases up to commit 5fe4256.
     #[test]
     fn outcomes_of_version_1_are_read() {
         let mut to = Writer::default();

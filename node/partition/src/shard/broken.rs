@@ -1,13 +1,12 @@
-//! Copies that lost something they had acknowledged, as found at a start.
+//! Replicas found at startup to have lost acknowledged records.
 //!
-//! Such a copy is *broken*: its log lost records. (Damaged content is another matter: a member mends that and keeps its
-//! number, see `scrub/repair.rs`.) A broken member may have forgotten what it promised, so it takes no further part in its
-//! group: it hears nothing, says nothing and answers nobody. If there are other copies, a fresh member takes its place,
-//! under a number that was never used, and copies what they have. The broken copy is kept until then, because the
-//! others may be broken too.
+//! Such a replica is *broken*. (Damaged data is different: the replica repairs it and keeps its id, see
+//! `scrub/repair.rs`.) It may have lost its promises, so it neither sends nor handles messages or requests. If there
+//! are other replicas, a new member with a fresh id replaces it and is rebuilt from them. The broken replica is kept
+//! until then, because the others may be broken too.
 //!
-//! The only copy of a partition stays as it is until somebody [accepts the loss](Shard::accept_loss). Then it goes on
-//! with what is left.
+//! A partition's only replica stays offline until an operator [accepts the loss](Shard::accept_loss). It then resumes
+//! with the remaining data.
 
 use crate::error::{CreateError, RecoverError, RowFault};
 use crate::format::membership::{Charter, Membership};
@@ -21,13 +20,13 @@ use evenkeel_paxos::{Member, MemberId};
 use evenkeel_storage::{Missing, RecoveredPartition};
 use std::rc::Rc;
 
-/// A copy that nobody may rely on.
+/// The state of a broken replica.
 pub(crate) struct Broken {
     /// What was recovered, without entries.
     found: RecoveredPartition,
     /// Which member it was, unless that is lost too.
     charter: Option<Charter>,
-    /// Members, outcomes, settings and duties, as they are written down.
+    /// The encoded membership, write outcomes, settings and table features.
     pub state: Rc<[u8]>,
     missing: Missing,
     is_only: bool,
@@ -37,16 +36,16 @@ pub(crate) struct Broken {
     pub lineage: Vec<PartitionId>,
 }
 
-/// What is known of a broken copy.
+/// A description of a broken replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokenCopy {
-    /// Of which partition.
+    /// The partition.
     pub id: PartitionId,
-    /// In which life.
+    /// Its generation.
     pub generation: Generation,
     /// Which member it was, unless that is lost.
     pub member: Option<MemberId>,
-    /// Whether it is known to be the only copy.
+    /// Whether it is known to be the only replica.
     pub is_only: bool,
     /// What it lacks.
     pub missing: Missing,
@@ -74,7 +73,7 @@ impl Broken {
         Broken { found, charter: Some(charter), state, missing, is_only, is_protected, lineage }
     }
 
-    /// What is known of it.
+    /// Describes the replica.
     pub fn copy(&self) -> BrokenCopy {
         BrokenCopy {
             id: self.found.id,
@@ -85,7 +84,7 @@ impl Broken {
         }
     }
 
-    /// Whether this copy may be replaced by the given member.
+    /// Whether the given member may replace this replica.
     pub fn gives_way_to(&self, member: Member, founders: &[Seat]) -> bool {
         match &self.charter {
             Some(charter) => member.id > charter.member.id,
@@ -95,7 +94,7 @@ impl Broken {
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
-    /// The copies here that nobody may rely on and that healing may replace, by partition.
+    /// The broken replicas that repair may replace, by partition.
     pub fn broken(&self) -> Vec<BrokenCopy> {
         let all = self.core.broken.borrow();
         let mut broken: Vec<_> = all.values().filter(|one| !one.is_protected).map(Broken::copy).collect();
@@ -103,13 +102,13 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         broken
     }
 
-    /// The copy of a partition, if nobody may rely on it.
+    /// A partition's replica, if it is broken.
     pub fn broken_copy(&self, id: PartitionId) -> Option<BrokenCopy> {
         self.core.broken.borrow().get(&id).map(|broken| broken.copy())
     }
 
-    /// Whether members may have been lost here without a trace. If so, no founder of a group is created here, because
-    /// it may have been here before.
+    /// Whether replicas may have been lost here without a trace. If so, no initial member is created, because it may
+    /// have existed before.
     pub fn is_forgetful(&self) -> bool {
         self.core.engine.is_forgetful()
     }
@@ -119,7 +118,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.forget_no_more();
     }
 
-    /// Tells the only copy of a partition which partition and which member it is, if it has lost that too.
+    /// Restores the partition row and member identity of a sole replica that has lost them too.
     pub fn remind(&self, id: PartitionId, stored_row: &[u8], seat: Seat) {
         let mut broken = self.core.broken.borrow_mut();
         let Some(broken) = broken.get_mut(&id).filter(|broken| broken.charter.is_none()) else { return };
@@ -129,16 +128,16 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         broken.is_only = true;
     }
 
-    /// Lets the only copy of a partition go on without what it lacks; durable when it returns. A copy that has lost its
-    /// description must be [reminded](Self::remind) first.
+    /// Resumes a partition's only replica without its lost records; durable on return. A lost description must first be
+    /// restored with `remind`.
     ///
     /// # Errors
-    /// See [`RecoverError`]; the copy is as it was.
+    /// See [`RecoverError`]; the replica is unchanged.
     pub async fn accept_loss(&self, id: PartitionId) -> Result<(), RecoverError> {
         if self.is_quarantined(id) {
             return Err(RecoverError::Quarantined(id));
         }
-        // Taken out, so that nobody else begins the same meanwhile.
+        // Remove it to exclude a concurrent call.
         let broken = self.core.broken.borrow_mut().remove(&id).ok_or(RecoverError::Whole(id))?;
         match self.core.accept_loss(&broken).await {
             Ok(partition) => self.core.admit(partition),

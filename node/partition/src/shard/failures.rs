@@ -1,4 +1,4 @@
-//! Members of groups led here that do not do their work, because their cores are away or [sick](crate::hub::failure_detector).
+//! Failing members of locally led groups: those on unreachable or degraded cores.
 
 use crate::partition::Partition;
 use crate::shard::{Inner, Shard};
@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Most groups that are looked at for failing members at once. A core that shares more with one that is away, and finds
-/// no places for other members, looks at each in its turn.
+/// Maximum groups checked for failing members per call. If more are affected and cannot be repaired, they are checked
+/// in rotation.
 const SUSPECTS_MAX: usize = 256;
 
-/// A member that its group's leader cannot count on.
+/// A member that its leader considers failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failing {
     /// The partition.
@@ -24,9 +24,8 @@ pub struct Failing {
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
-    /// The members of groups led here whose cores have not supported this one for `silence`, or are sick. The
-    /// catalogue's come first, then those of groups that are written to. If there are very many, others are named the next
-    /// time.
+    /// Members of locally led groups whose cores are degraded or have sent no heartbeat for `silence`. The catalogue
+    /// comes first, then groups with writes. If there are very many, the next call returns others.
     pub fn failing(&self, silence: Duration) -> Vec<Failing> {
         let (hub, silence_ns) = (&self.core.hub, silence.as_nanos() as u64);
         let cores = hub.peers.pulses.borrow().failing(silence_ns, hub.now());
@@ -44,27 +43,25 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         failing
     }
 
-    /// How long it takes at least until a core that shares groups with this one has not supported it for `silence`;
-    /// nothing if there is one already, or a sick one.
+    /// The minimum time until a peer can have been unreachable for `silence`. `None` if one already has been, or is
+    /// degraded.
     pub fn supported_for(&self, silence: Duration) -> Option<Duration> {
         let hub = &self.core.hub;
         let well_ns = hub.peers.pulses.borrow().well_for(silence.as_nanos() as u64, hub.now());
         well_ns.map(Duration::from_nanos)
     }
 
-    /// Whether all cores of a node that share groups with this one ask it for support, and there is one.
+    /// Whether a node has peer cores and all of them send heartbeats.
     pub fn hears(&self, node: NodeId) -> bool {
         self.core.hub.peers.hears(node)
     }
 
-    /// Whether a core that shares groups with this one has been well for long enough to be trusted with its members
-    /// again.
+    /// Whether a peer has been healthy long enough to have its replicas readmitted.
     pub fn is_steady(&self, place: Place) -> bool {
         self.core.hub.peers.is_steady(place)
     }
 
-    /// The members here that are none, as far as they know: their groups have replaced them, or have not taken them in.
-    /// By id of the partition.
+    /// Local replicas that know they are orphans, having been replaced or never admitted, by partition id.
     pub fn strangers(&self) -> Vec<Rc<Partition<D, R>>> {
         let is_listed = |partition: &Partition<D, R>| {
             let group = partition.group.borrow();
@@ -79,9 +76,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         strangers
     }
 
-    /// The members here that may have missed that they are none any more, by id of the partition: those that know no
-    /// leader who can answer, and log replicas. A log replica never stands for election, so it names the leader that it
-    /// had last, whatever has happened since.
+    /// Local replicas that may have missed their removal, by partition id: those without an available leader, and log
+    /// replicas. A log replica never runs for election, so it reports its last leader forever.
     pub fn forlorn(&self) -> Vec<Rc<Partition<D, R>>> {
         let mut forlorn = self.core.listed(|roster| &roster.restless);
         forlorn.retain(|partition| {
@@ -91,14 +87,14 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         forlorn
     }
 
-    /// The members here that have turned away new ones since this was last asked, by id of the partition. They take
-    /// themselves for members of their groups, and may be wrong.
+    /// Local replicas that have rejected a new member since the last call, by partition id. They consider themselves
+    /// members, perhaps wrongly.
     pub fn doubted(&self) -> Vec<Rc<Partition<D, R>>> {
         let (doubted, partitions) = (self.core.doubted.take(), self.core.partitions.borrow());
         doubted.iter().filter_map(|id| partitions.get(id).cloned()).collect()
     }
 
-    /// The members that lead groups whose last change of members is not proven yet, by id of the partition.
+    /// Local leaders whose last membership change is not yet proven chosen, by partition id.
     pub fn unsettled(&self) -> Vec<Rc<Partition<D, R>>> {
         let mut unsettled = self.core.listed(|roster| &roster.unsettled);
         unsettled.retain(|partition| !partition.is_closed());
@@ -123,8 +119,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
-    /// Looks once in each period of support who lags behind what groups led here have chosen. If it is this core that
-    /// is sick, others shall lead.
+    /// Checks once per heartbeat period which cores lag in locally led groups. Transfers leadership away if this core
+    /// is degraded.
     pub fn take_pulses(&self) {
         let (mut lags, mut chosen) = (BTreeMap::new(), HashMap::new());
         let now = self.hub.now();
@@ -145,7 +141,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 chosen.insert(id, group.replica.chosen().slot);
             }
         }
-        // One member alone may have a reason of its own.
+        // One lagging member does not imply a slow core.
         lags.retain(|_, (lagging, all)| *lagging * 2 > *all);
         let lagging: BTreeSet<Option<usize>> = lags.into_keys().collect();
         self.hub.peers.pulses.borrow_mut().look(now, &lagging, chosen);

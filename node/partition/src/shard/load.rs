@@ -1,4 +1,4 @@
-//! What a shard holds and does, for whoever spreads partitions over shards.
+//! A shard's load figures, for placement.
 
 use crate::hub::roster::{Ids, LedNews, Roster};
 use crate::partition::Partition;
@@ -9,17 +9,17 @@ use evenkeel_storage::space::CacheCounts;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 
-/// How much of the disk a shard takes.
+/// A shard's disk usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUse {
-    /// Bytes of its log, and of the pages of its trees.
+    /// Bytes of its WAL and tree pages.
     pub used_bytes: u64,
     /// Bytes of its page file that are free for trees.
     pub spare_bytes: u64,
 }
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
-    /// Takes in a partition, in the place of what is here under its id.
+    /// Registers a partition, replacing any with the same id.
     pub fn enter(&self, partition: Rc<Partition<D, R>>) {
         let id = partition.row().id;
         self.leave(id);
@@ -30,14 +30,14 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         self.partitions.borrow_mut().insert(id, partition);
     }
 
-    /// Lets go of a partition.
+    /// Deregisters a partition.
     pub fn leave(&self, id: PartitionId) -> Option<Rc<Partition<D, R>>> {
         let gone = self.partitions.borrow_mut().remove(&id);
         gone.iter().for_each(|partition| partition.replication().leave());
         gone
     }
 
-    /// The partitions on a list of the roster, for a walk during which that may change.
+    /// A copy of one registry set, safe to iterate while it changes.
     pub fn listed(&self, list: impl Fn(&Roster) -> &Ids) -> Vec<Rc<Partition<D, R>>> {
         let (roster, partitions) = (self.hub.roster.borrow(), self.partitions.borrow());
         list(&roster).iter().filter_map(|id| partitions.get(id).cloned()).collect()
@@ -45,7 +45,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
-    /// How many partitions have a copy here, and not only the recent log.
+    /// The number of storage replicas.
     pub fn copy_count(&self) -> usize {
         self.core.hub.roster.borrow().copies
     }
@@ -55,14 +55,14 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.roster.borrow().led.len()
     }
 
-    /// How many other cores are sick, as far as this one can tell: log replicas stand in for their members.
+    /// The number of peers that this core considers degraded. Log replicas replace their members.
     pub fn sick_count(&self) -> usize {
         let hub = &self.core.hub;
-        // No silence is that long.
+        // An infinite timeout leaves only degraded cores.
         hub.peers.pulses.borrow().failing(u64::MAX, hub.now()).len()
     }
 
-    /// Whether this core is sick itself, and hands over what it leads.
+    /// Whether this core is degraded and so transfers its leaderships.
     pub fn is_sick(&self) -> bool {
         self.core.hub.peers.is_sick(None)
     }
@@ -72,7 +72,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.roster.borrow().damaged.len()
     }
 
-    /// Whether some partition has a leader that can answer, here or elsewhere, as far as its member knows.
+    /// Whether any local replica knows of an available leader.
     pub fn is_any_led(&self) -> bool {
         let is_one_calm = {
             let roster = self.core.hub.roster.borrow();
@@ -86,12 +86,12 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.listed(|roster| &roster.led)
     }
 
-    /// Some of them: those behind this one by id, or from the first one on, but not more than so many.
+    /// Up to `most` locally led partitions with ids above `after`.
     pub fn led_in_turn(&self, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
         self.in_turn_of(&self.core.hub.roster.borrow().led, after, most)
     }
 
-    /// The partitions here behind this one by id, or from the first one on, but not more than so many.
+    /// Up to `most` local partitions with ids above `after`.
     pub fn in_turn(&self, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
         self.in_turn_of(&self.core.hub.roster.borrow().here, after, most)
     }
@@ -107,28 +107,28 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.partitions.borrow().get(&id).filter(|partition| partition.reign().is_some()).cloned()
     }
 
-    /// Tells from now on which partitions are led from here, and what changes about that.
+    /// Subscribes to changes in the locally led partitions.
     pub fn led_news(&self) -> LedNews {
         self.core.hub.roster.borrow_mut().listen()
     }
 
-    /// How many requests for items partitions have taken here since the start.
+    /// Item requests received since startup.
     pub fn request_count(&self) -> u64 {
         self.core.hub.requests.get()
     }
 
-    /// What the memory for pages of trees has done and holds.
+    /// Page cache counters.
     pub fn cache_counts(&self) -> CacheCounts {
         self.core.engine.pages().cache_counts()
     }
 
-    /// Whether a copy has found no room here lately, and none has since.
+    /// Whether a snapshot transfer recently ran out of space, with no success since.
     pub fn lacks_room(&self) -> bool {
         let hub = &self.core.hub;
         hub.pace.is_full(hub.runtime.now_ns())
     }
 
-    /// How much of the disk is taken.
+    /// The shard's disk usage.
     pub fn disk_use(&self) -> DiskUse {
         let (pages, log) = (self.core.engine.pages().used(), self.core.engine.statistics());
         let taken = pages.used_blocks + pages.pending_blocks + pages.pinned_blocks;

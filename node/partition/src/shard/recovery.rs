@@ -1,4 +1,4 @@
-//! Members as the log of their shard describes them: after a start, or when they begin.
+//! Opens replicas from the shard's WAL, after a restart or on creation.
 
 use crate::error::RowFault;
 use crate::format::membership::{Charter, Membership};
@@ -17,18 +17,18 @@ use evenkeel_paxos::{Durable, Record, Replica, Time, Vote};
 use evenkeel_storage::RecoveredPartition;
 use std::rc::Rc;
 
-/// A member as its log describes it, its entries aside.
+/// A replica's recovered state, without its entries.
 pub(crate) struct Described {
     pub charter: Charter,
     pub row: PartitionRow,
     pub membership: Membership,
     pub meta: Metadata,
-    /// The last entry of its log, if that is applied.
+    /// The split entry that ends its log, if applied.
     pub split: Option<Box<Split>>,
 }
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
-    /// What the log says about a member, apart from its entries.
+    /// Recovers a replica's state, without its entries.
     pub fn describe(&self, found: &RecoveredPartition) -> Result<Described, RowFault> {
         let fault = |what: &str| RowFault(format!("{what} cannot be read"));
         let charter = Charter::decode(&found.meta).ok_or_else(|| fault("its bootstrap record"))?;
@@ -46,14 +46,14 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                     membership = last.members.clone();
                     split = Some(last);
                 }
-                // Before it, the log is that of the partition from which this one comes.
+                // Earlier entries belong to the parent partition.
                 Some(Note::Split(_)) => membership = charter.founders.clone(),
                 Some(Note::Settings(next)) => meta.settings.renew(next),
                 Some(next @ (Note::Table(_) | Note::Standing(_))) => drop(meta.kept.pass(&next)),
                 Some(Note::Token(note)) if !forgets => {
                     meta.sessions.record(&note, entry.slot, entry.timestamp, first_image(entry));
                 }
-                // Nothing was frozen there.
+                // No memtable was frozen there.
                 Some(Note::Mark) => self.engine.pass_mark(),
                 Some(Note::Token(_)) | None => {}
             }
@@ -62,7 +62,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         Ok(Described { charter, row, membership, meta, split })
     }
 
-    /// A member as the log describes it.
+    /// Opens a replica from its recovered log.
     pub fn take_up(
         &self,
         found: &RecoveredPartition,
@@ -71,7 +71,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         self.open(self.describe(found)?, found, restarted)
     }
 
-    /// A member as it is described, with the entries that recovery found behind that.
+    /// Opens a replica from its recovered state and the entries after it.
     pub fn open(
         &self,
         described: Described,
@@ -91,7 +91,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             votes.push(Vote { ballot: entry.ballot, checksum: *checksum, kind });
             places.learn_from(&self.hub, found.id, entry);
             if let Some(next) = Note::members(entry) {
-                // Growth may have been chosen, and somebody else may lead.
+                // Growth may have been chosen, and another member may lead.
                 is_sole &= next.configuration.ids() == [own];
             }
         }

@@ -1,14 +1,14 @@
-//! What becomes of the member on a shard when another one of its group is to come there.
+//! Creating a member on a shard that already has a replica of its group.
 //!
-//! | here | the new member |
+//! | existing replica | the new member |
 //! |---|---|
-//! | a member that was replaced, or never taken in | goes on with its copy if that is sound, or else with nothing |
-//! | a [broken](crate::shard::broken) copy | begins with nothing in its place |
-//! | a member that may still count | does not come yet, and the one here soon makes sure that it counts |
-//! | the same member, or a later one | is here already |
+//! | replaced, or never admitted | reuses its data if intact, and otherwise starts empty |
+//! | [broken](crate::shard::broken) | replaces it and starts empty |
+//! | possibly still a voter | is rejected for now; the existing one soon verifies its membership |
+//! | the same member, or a later one | already exists |
 //!
-//! Member numbers are used once and rise, so the order of two members is the order of their numbers. The new member has
-//! promised nothing; what the former one promised and accepted was its own word.
+//! Member ids increase and are never reused, so they order members. The new member inherits none of the old one's
+//! promises or votes.
 
 use crate::error::CreateError;
 use crate::format::membership::Membership;
@@ -26,10 +26,10 @@ use std::rc::Rc;
 const DROPPED_MAX: usize = 65_536;
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
-    /// Whether a member, or a later one, is here already.
+    /// Whether this member, or a later one, already exists here.
     ///
     /// # Errors
-    /// What is here belongs to a later life of the partition, or is an earlier member that may still count.
+    /// The local replica has a later generation, or is an earlier member that may still be a voter.
     pub fn is_here(&self, row: &PartitionRow, member: Member) -> Result<bool, CreateError> {
         let (partition, asked) = (row.id, row.generation);
         let Some(present) = self.partitions.borrow().get(&partition).cloned() else { return Ok(false) };
@@ -47,7 +47,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         Ok(true)
     }
 
-    /// The copy of a member that was passed over, if the new one can go on with it.
+    /// A superseded replica whose data the new member can reuse.
     pub fn left_behind(&self, row: &PartitionRow, by: Member) -> Option<Rc<Partition<D, R>>> {
         let left = self.partitions.borrow().get(&row.id).cloned()?;
         let is_same_life = left.row().generation == row.generation;
@@ -55,7 +55,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         (is_same_life && left.is_passed_over(by) && may_go_on).then_some(left)
     }
 
-    /// The generation of the copy that a new member is to replace with nothing, if there is one here.
+    /// The generation of a local replica that an empty new member must replace, if any.
     pub fn former(
         &self,
         id: PartitionId,
@@ -88,18 +88,18 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         Ok(Some(here))
     }
 
-    /// Takes note that the member of a partition was dropped: an order to make it may come late, and must not bring it
-    /// back without its promises. No start needs to know, because such an order ends with its connection.
+    /// Records a drop, so that a late create command cannot resurrect the replica without its promises. It need not be
+    /// durable, because such a command ends with its connection.
     pub fn note_drop(&self, id: PartitionId, generation: Generation) {
         let mut dropped = self.dropped.borrow_mut();
         dropped.insert((id, generation));
         if dropped.len() > DROPPED_MAX {
-            // The least id is the oldest one, and only young groups have founders made.
+            // The lowest id is the oldest, and initial members are created only for new groups.
             dropped.pop_first();
         }
     }
 
-    /// Has a new member, with this description, go on with the copy of another one; durable when it returns.
+    /// Creates a member with this description on another replica's data; durable on return.
     pub async fn take_over(&self, left: &Partition<D, R>, meta: Vec<u8>) -> Result<(), CreateError> {
         let (id, generation) = (left.row().id, left.row().generation);
         let begun = Some(left.state().to_vec());
@@ -119,7 +119,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         self.begin(durable, &found).await
     }
 
-    /// Puts a new member in the place of a copy that is given up; durable when it returns.
+    /// Replaces a discarded replica with a new member; durable on return.
     pub async fn replace(
         &self,
         former: Generation,
@@ -133,7 +133,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         self.begin(durable, found).await
     }
 
-    /// Ends the member here: its records are gone, or belong to another one now.
+    /// Stops the local replica, whose records are gone or now belong to another member.
     fn retire(&self, id: PartitionId) {
         if let Some(passed_over) = self.leave(id) {
             passed_over.life.close();
@@ -141,9 +141,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
     }
 
-    /// Takes a new member up. It is there once its beginning is durable.
+    /// Opens a new replica and waits until its creation is durable.
     async fn begin(&self, durable: Durable, found: &RecoveredPartition) -> Result<(), CreateError> {
-        // Its first writes may share the frame of its beginning.
+        // Its first writes may share the frame of its creation.
         let partition = self.take_up(found, false);
         durable.await.map_err(PartitionError::from)?;
         let partition = partition.map_err(|fault| CreateError::from((found.id, fault)))?;
@@ -153,13 +153,12 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Whether this member was replaced, or was made for a swap that was given up, and another one is to come.
+    /// Whether `by` supersedes this member, which was replaced or created for an aborted swap.
     fn is_passed_over(&self, by: Member) -> bool {
         self.member() < by.id && (self.is_removed() || !self.may_count(self.member()))
     }
 
-    /// Whether the group may count a member: as far as the log here shows it is one, or becomes one by a swap that stands
-    /// there and may be chosen.
+    /// Whether the local log shows a member as a voter, or has a swap that may be chosen and would make it one.
     pub fn may_count(&self, member: MemberId) -> bool {
         let id = self.row.id;
         let counts = |members: &Membership| members.configuration.contains(member);
@@ -171,7 +170,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         counts(&self.redirect().members) || swaps.any(|members| counts(&members))
     }
 
-    /// Whether another member can go on with the copy here.
+    /// Whether another member can reuse this replica's data.
     fn is_sound_copy(&self) -> bool {
         let is_settled = {
             let group = self.group.borrow();

@@ -1,14 +1,13 @@
-//! Groups that begin with content, which comes from an archive.
+//! Creates groups from archived data.
 //!
 //! ```text
-//! order ── items go into pages ── a flip makes them a partition ── a member is here
-//!             └── dropped meanwhile: nothing is left                └── dropped: as any other
+//! command ── items are written to pages ── a checkpoint commits the partition ── the replica opens
+//!               └── dropped meanwhile: nothing remains                           └── dropped like any other
 //! ```
 //!
-//! Such a partition is never made empty, whoever asks for that: its generation says that it has content. Either one member
-//! founds the group alone, or two of three founders begin like this, each by itself. Later members copy the content, and so
-//! does the third founder. If the archive has gone on meanwhile, one of the two begins at a later slot of the same log, and
-//! the other one catches up.
+//! Such a partition is never created empty: its generation marks it as restored. Either a sole initial member loads the
+//! data, or two of three do so independently. Later members and the third initial member receive snapshots. If the
+//! archive has advanced meanwhile, one of the two starts at a later slot of the same log and the other catches up.
 
 use crate::error::{CreateError, RowFault};
 use crate::format::membership::{Charter, Membership};
@@ -32,13 +31,13 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-/// Pause before a flip that failed is tried again.
+/// Delay before retrying a failed checkpoint.
 const FLIP_AGAIN_AFTER: Duration = Duration::from_millis(300);
 
-/// Groups that are being founded here.
+/// The restores in progress on this shard.
 pub(crate) type Foundings = RefCell<BTreeMap<PartitionId, Founding>>;
 
-/// One of them.
+/// One restore.
 pub(crate) struct Founding {
     member: MemberId,
     /// The partition is to be dropped.
@@ -48,7 +47,7 @@ pub(crate) struct Founding {
     waiting: Vec<Waker>,
 }
 
-/// A group is being founded while this exists.
+/// Marks a restore as in progress until dropped.
 struct UnderWay<D: Disk, R: Runtime> {
     core: Rc<Inner<D, R>>,
     id: PartitionId,
@@ -62,7 +61,7 @@ impl<D: Disk, R: Runtime> Drop for UnderWay<D, R> {
     }
 }
 
-/// What the first member begins with, besides its items.
+/// The initial non-item state of a restored replica.
 struct Beginning {
     id: PartitionId,
     charter: Charter,
@@ -71,14 +70,14 @@ struct Beginning {
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
-    /// Makes a founder of a new group, with the items that `next` yields in rising order, as of `base`; `time` is the
-    /// greatest timestamp up to there. Durable when it returns. If it is here already, or what splits have made of it, that
-    /// is left as it is. An order to drop the partition meanwhile ends this.
+    /// Creates an initial member from the items that `next` returns in ascending order, as of `base`. `time` is the
+    /// highest timestamp up to there. Durable on return. Does nothing if the partition or a descendant already exists.
+    /// A concurrent drop cancels it.
     ///
-    /// If items cannot be had, `next` must not say that there are no more: drop the future then, and nothing is left.
+    /// If items are unavailable, `next` must not signal the end. Drop the future instead, which leaves nothing behind.
     ///
     /// # Errors
-    /// See [`CreateError`]. It is [`Refused::Busy`] if the partition is being made already.
+    /// See [`CreateError`]. [`Refused::Busy`] if the partition is already being created.
     pub async fn begin_with_content(
         &self,
         stored_row: &[u8],
@@ -104,7 +103,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let content = content?;
         let charter =
             Charter { member, founders: Membership::first(&row.founders), row: stored_row.to_vec() };
-        // From here on it is done to the end, whoever still waits: a flip cannot be called back.
+        // From here on it completes even if the caller is gone: a checkpoint cannot be cancelled.
         let closed = PartitionError::from(WalFailed::Closed);
         let ended: Rc<Cell<Result<(), CreateError>>> = Rc::new(Cell::new(Err(closed.into())));
         let told = ended.clone();
@@ -119,7 +118,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
-    /// The founder here of a group that begins with content.
+    /// The local initial member of a restored group.
     fn founder(&self, row: &PartitionRow) -> Result<Member, RowFault> {
         let fault = |what: &str| RowFault(what.to_owned());
         if row.generation != Generation::WITH_CONTENT {
@@ -133,15 +132,15 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             .ok_or_else(|| fault("its initial data is assigned to other cores"))
     }
 
-    /// Whether a member of this partition may have been here before, and may have been replaced since. Its group needs no
-    /// second beginning.
+    /// Whether a replica of this partition may have existed here and been replaced. Its group must not be restored
+    /// twice.
     fn may_have_had(&self, id: PartitionId, generation: Generation) -> bool {
         self.engine.is_forgetful()
             || self.broken.borrow().contains_key(&id)
             || self.dropped.borrow().contains(&(id, generation))
     }
 
-    /// Whether a member that is to be made must begin with content.
+    /// Whether a new member must be restored from the archive.
     pub fn needs_content(&self, row: &PartitionRow, founders: &[Seat], member: Member) -> bool {
         let is_loader = loaders(founders).iter().any(|founder| founder.member == member.id);
         let begins_with_it = row.generation == Generation::WITH_CONTENT && row.parent.is_none();
@@ -162,7 +161,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         Ok(UnderWay { core: self.clone(), id })
     }
 
-    /// The result of a part of a founding, unless that is given up before.
+    /// Runs a step of a restore, unless the restore is cancelled first.
     async fn unless_given_up<T>(&self, id: PartitionId, part: impl Future<Output = T>) -> Option<T> {
         let mut part = pin!(part);
         poll_fn(|context| {
@@ -175,7 +174,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         .await
     }
 
-    /// Makes a partition of its first content, and takes its member up.
+    /// Commits the loaded data as a partition and opens its replica.
     async fn found(
         &self,
         beginning: Beginning,
@@ -211,8 +210,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         Ok(())
     }
 
-    /// Gives up the founding of a group, if one is under way and that is the member to be dropped; resolves once nothing of
-    /// it is left, or its member is here.
+    /// Cancels a group's restore if it is for the member being dropped. Resolves once it is cleaned up or its replica
+    /// is open.
     pub async fn give_up_founding(&self, id: PartitionId, is_meant: impl Fn(Option<MemberId>) -> bool) {
         {
             let mut foundings = self.foundings.borrow_mut();
@@ -223,11 +222,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             founding.loader.take().into_iter().for_each(Waker::wake);
         }
         self.until_founded(id).await;
-        // An order to make it may come late.
+        // A create command may arrive late.
         self.note_drop(id, Generation::WITH_CONTENT);
     }
 
-    /// Resolves when no founding of this group is under way.
+    /// Resolves when this group has no restore in progress.
     async fn until_founded(&self, id: PartitionId) {
         poll_fn(|context| match self.foundings.borrow_mut().get_mut(&id) {
             Some(founding) => {

@@ -1,28 +1,28 @@
-//! The pace at which a core copies content, to and from other cores, and whether there is room for it.
+//! Rate and space limits for a core's incoming and outgoing snapshot transfers.
 //!
-//! Copies of all partitions take turns, one piece a turn. How late a core wakes up is how long its requests wait. So
-//! the pauses between turns get longer as soon as the core wakes up late, and shorter while it has little to do. Even
-//! the longest pause lets a core copy some 16 MB a second.
+//! All transfers take turns, one piece at a time. Timer lag indicates how long requests are queueing, so the delay
+//! between pieces grows when the core wakes late and shrinks while it is idle. The longest delay still allows about 16
+//! MB per second.
 //!
-//! A copy for which the disk has no room gives its pages back, and then there seems to be room again. So the core
-//! remembers it for a while: otherwise the same copy would be begun here again and again.
+//! A transfer that runs out of disk space frees its pages, so space appears available again. The core remembers the
+//! failure for a while, to avoid restarting the same transfer repeatedly.
 
 use evenkeel_host::Runtime;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Most copies that a core makes at the same time: each holds about a megabyte of pieces and pages in memory.
+/// Maximum concurrent transfers per core. Each holds about a megabyte of pieces and pages in memory.
 const COPIES_MAX: usize = 16;
 
-/// Shortest time between two turns.
+/// Minimum delay between pieces.
 const PAUSE_NS_MIN: u64 = 200_000;
-/// Longest time between two turns.
+/// Maximum delay between pieces.
 const PAUSE_NS_MAX: u64 = 8_000_000;
 /// A core that wakes up later than this has requests waiting.
 const LATE_NS: u64 = 300_000;
-/// A core is full for so long after a copy has found no room. Another node is chosen within seconds; if there is none,
-/// copies are tried here again, but not all the time.
+/// A core counts as full for this long after a transfer runs out of space. Placement picks another node within seconds,
+/// or retries here occasionally if there is none.
 const FULL_NS: u64 = 300_000_000_000;
 
 /// The snapshots that a core is receiving.
@@ -53,9 +53,9 @@ impl Transfers {
     }
 }
 
-/// The turns of one core.
+/// Paces a core's snapshot transfers.
 pub(crate) struct Pace {
-    /// When the next turn may begin.
+    /// When the next piece may start.
     next_ns: Cell<u64>,
     pause_ns: Cell<u64>,
     /// Until then the core is full.
@@ -69,7 +69,7 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// Waits for the turn to deal with one piece.
+    /// Waits until the next piece may be processed.
     pub async fn turn<R: Runtime>(&self, runtime: &R) {
         let now_ns = runtime.now_ns();
         let at_ns = self.next_ns.get().max(now_ns + PAUSE_NS_MIN);
@@ -78,17 +78,17 @@ impl Pace {
         self.adapt(runtime.now_ns().saturating_sub(at_ns));
     }
 
-    /// A copy has ended: in its place, or because the disk has no room for it.
+    /// Records that a transfer was installed or ran out of space.
     pub fn note_end(&self, found_room: bool, now_ns: u64) {
         self.full_until_ns.set(if found_room { 0 } else { now_ns + FULL_NS });
     }
 
-    /// Whether a copy has found no room lately, and none has since.
+    /// Whether a transfer recently ran out of space, with no success since.
     pub fn is_full(&self, now_ns: u64) -> bool {
         now_ns < self.full_until_ns.get()
     }
 
-    /// The core has woken up so late.
+    /// Adapts the delay to the observed timer lag.
     fn adapt(&self, late_ns: u64) {
         let pause_ns = self.pause_ns.get();
         let pause_ns = if late_ns > LATE_NS { pause_ns * 3 / 2 } else { pause_ns - pause_ns / 16 };

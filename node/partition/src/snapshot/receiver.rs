@@ -1,18 +1,17 @@
-//! Copying a partition's content from another member, when this one is too far behind or its own content is damaged.
+//! The receiving side of a snapshot transfer, for a replica that is too far behind or damaged.
 //!
-//! The receiver requests pieces in order, repeats a request after a timeout, and announces a window within which the
-//! sender may send ahead (`sender.rs`). Each piece goes into free pages at once, so a
-//! copy takes hardly any memory and no log, whatever its size. The last piece brings members, outcomes, settings and duties.
-//! Then this member is paused until the content is durably in place, and only then is consensus told: a crash leaves
-//! either the old content or the whole copy.
+//! The receiver requests pieces in order, retries after a timeout, and announces a window within which the sender may
+//! send ahead (`sender.rs`). Pieces go straight into free pages, so a snapshot of any size needs little memory and no
+//! WAL. The last piece carries the membership, write outcomes, settings and table features. The replica then pauses
+//! until the snapshot is durable, and only then notifies consensus: a crash leaves either the old data or the complete
+//! snapshot.
 //!
-//! A member whose content is damaged already has the log that goes with the copy, and more of it arrives meanwhile. It
-//! accepts those entries and *rests*: it applies nothing until the copy is in place, because content never goes back.
-//! It stops resting if it comes to lead.
+//! A damaged replica already has the log for the snapshot and keeps accepting entries. It applies none until the
+//! install, because applied state never moves backwards. It resumes applying if it becomes leader.
 //!
-//! If the disk has no room for the copy, the member takes note of that. A new one is then made on another node.
+//! If the disk lacks space, the replica records that, and a new one is created on another node.
 //!
-//! This module knows nothing of how the other member stores its content.
+//! This module knows nothing of how the sender stores its data.
 
 use crate::format::membership::Membership;
 use crate::format::metadata::Metadata;
@@ -34,16 +33,16 @@ use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-/// How long a piece is waited for before it is asked for again.
+/// Timeout before a piece is requested again.
 const PIECE_PATIENCE: Duration = Duration::from_millis(300);
-/// How often a piece is asked for before the copy is given up. Consensus will ask for a copy again.
+/// Attempts per piece before the transfer is aborted. Consensus then requests a new one.
 const PIECE_ATTEMPTS: u32 = 10;
 /// The same while the sender is known to keep the transfer open, so that a short outage does not restart it.
 const PIECE_ATTEMPTS_CONFIRMED: u32 = 100;
-/// Pause before a failed flip is tried again.
+/// Delay before retrying a failed checkpoint.
 const FLIP_AGAIN_AFTER: Duration = Duration::from_millis(300);
 
-/// A copy under way.
+/// An incoming transfer.
 #[derive(Default)]
 pub(crate) struct Fetch {
     from: MemberId,
@@ -55,7 +54,7 @@ pub(crate) struct Fetch {
     /// Whether the latest `Begin` came from the sender and asked for no more than this snapshot.
     is_confirmed: bool,
     waker: Option<Waker>,
-    /// Nothing more will come.
+    /// The transfer was aborted.
     is_given_up: bool,
 }
 
@@ -65,8 +64,7 @@ component! {
 }
 
 impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
-    /// Begins to copy the content that consensus lacks, from the member it names, or from a whole one if that is
-    /// damaged or keeps only the log.
+    /// Starts the transfer that consensus requests. Uses an intact member if the given one is damaged or a log replica.
     pub(crate) fn fetch_snapshot(self, group: &Group, from: MemberId, base: Anchor) {
         if let Some(fetch) = self.fetching.borrow_mut().as_mut() {
             fetch.is_confirmed = fetch.from == from && fetch.base.is_some_and(|own| base.slot <= own.slot);
@@ -77,7 +75,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         }
     }
 
-    /// Begins to replace damaged content by a copy, if any member has one to give.
+    /// Starts replacing damaged data with a snapshot, if any member can supply one.
     pub(crate) fn copy_again(self) {
         let from = {
             let group = self.partition.group.borrow();
@@ -89,8 +87,8 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         }
     }
 
-    /// Begins to copy the content from a member. Does nothing if a copy is under way already, or if this core makes too
-    /// many; the caller has to ask again then.
+    /// Starts a transfer from a member. Does nothing if one is running or the core is at its limit; the caller must
+    /// then retry.
     fn begin_copy(self, from: MemberId) -> bool {
         let mut fetching = self.fetching.borrow_mut();
         if fetching.is_some() {
@@ -103,7 +101,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         true
     }
 
-    /// Gives up a copy from this member, if one is under way.
+    /// Aborts any transfer from this member.
     pub(crate) fn give_up_copy_of(self, from: MemberId) {
         if let Some(fetch) = self.fetching.borrow_mut().as_mut().filter(|fetch| fetch.from == from) {
             fetch.is_given_up = true;
@@ -111,7 +109,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         }
     }
 
-    /// Asks for the next piece, unless the copy is over.
+    /// Requests the next piece, unless the transfer has ended.
     fn ask_for_piece(self) {
         let fetching = self.fetching.borrow();
         let Some(Fetch { from, base, number, after, .. }) = fetching.as_ref() else { return };
@@ -128,7 +126,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         }
     }
 
-    /// Takes a piece in, if it is within the window.
+    /// Accepts a piece if it is within the window.
     pub(crate) fn take_piece(self, from: MemberId, piece: Piece) {
         let mut fetching = self.fetching.borrow_mut();
         let Some(fetch) = fetching.as_mut() else { return };
@@ -147,7 +145,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         }
     }
 
-    /// The piece that has arrived, if the copy is still useful. From now on the next one may be asked for.
+    /// Takes the next received piece, if the snapshot is still useful. The following one may then be requested.
     fn use_piece(self) -> Option<Piece> {
         let mut fetching = self.fetching.borrow_mut();
         let fetch = fetching.as_mut()?;
@@ -163,7 +161,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         Some(piece)
     }
 
-    /// Whether a copy as of `base` is still useful here.
+    /// Whether a snapshot as of `base` is still useful.
     fn is_of_use(self, base: Anchor) -> bool {
         let group = self.partition.group.borrow();
         let is_ahead = match self.partition.life.rests() {
@@ -173,7 +171,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         is_ahead && !group.leads() && !self.partition.life.is_over()
     }
 
-    /// Puts the content in its place. From now on consensus is told nothing.
+    /// Installs the snapshot and pauses consensus.
     fn put_in_place(self, copied: &Copied, prepared: Prepared<D, R>) -> Option<Installed<D, R>> {
         if !self.is_of_use(copied.base) {
             return None;
@@ -191,14 +189,14 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         self.hub().health.record(Job::Snapshot, self.id(), &result);
     }
 
-    /// Takes note of whether there was room for a copy that has ended.
+    /// Records whether a finished transfer had enough space.
     fn note_room(self, found_room: bool) {
         self.partition.life.set_lacks_room(!found_room);
         self.hub().pace.note_end(found_room, self.hub().runtime.now_ns());
     }
 
-    /// The content is durably in place: consensus is told so, unless it knows more already, and is told what has become
-    /// durable meanwhile.
+    /// Resumes consensus after a durable install. Reports the snapshot, unless consensus is already past it, and the
+    /// writes that became durable meanwhile.
     fn go_on(self, copied: Copied) {
         let Copied { base, end, membership, meta } = copied;
         self.note_room(true);
@@ -238,7 +236,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     }
 }
 
-/// What the last piece of a copy says.
+/// The metadata in a snapshot's last piece.
 struct Copied {
     base: Anchor,
     end: SnapshotEnd,
@@ -246,12 +244,12 @@ struct Copied {
     meta: Metadata,
 }
 
-/// The items of a copy, as they come.
+/// The stream of a snapshot's items.
 struct Source<D: Disk, R: Runtime> {
     partition: Weak<Partition<D, R>>,
     runtime: R,
     items: VecDeque<KeyAndImage>,
-    /// Set once the last piece is here; nothing if the copy was given up.
+    /// Set once the last piece has arrived; `None` if the transfer was aborted.
     copied: Option<Copied>,
 }
 
@@ -268,7 +266,7 @@ impl<D: Disk, R: Runtime> Source<D, R> {
         self.items.pop_front()
     }
 
-    /// Waits for the piece that was asked for.
+    /// Waits for the requested piece.
     async fn piece(&self) -> Option<Piece> {
         for attempt in 1..=PIECE_ATTEMPTS_CONFIRMED {
             if arrived(&self.partition, &self.runtime).await {
@@ -293,7 +291,7 @@ impl<D: Disk, R: Runtime> Source<D, R> {
     }
 }
 
-/// Copies the content, or gives up.
+/// Runs a transfer until it completes or is aborted.
 async fn copy<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R, share: Rc<()>) {
     copy_content(&partition, runtime).await;
     drop(share);
@@ -349,7 +347,7 @@ fn put(operation: Operation) -> Option<KeyAndImage> {
     }
 }
 
-/// Waits for a piece, or until it is time to ask again; returns whether one has come.
+/// Waits for a piece or the retry timeout. Returns whether one arrived.
 async fn arrived<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtime: &R) -> bool {
     let arrived = poll_fn(|context| {
         let Some(this) = partition.upgrade() else { return Poll::Ready(false) };

@@ -19,7 +19,7 @@ use std::time::Duration;
 /// A request with this base announces the receiver's window: its `number` is a size in bytes. Senders that do not read
 /// ahead ignore it, as a request for an unknown snapshot.
 pub(crate) const WINDOW_ANNOUNCEMENT: Slot = Slot(u64::MAX);
-/// Most pieces in flight per transfer.
+/// Maximum pieces in flight per transfer.
 pub(crate) const WINDOW_PIECES_MAX: usize = 16;
 /// A snapshot stays pinned this long after the last request.
 const PIN_TIMEOUT_NS: u64 = 30_000_000_000;
@@ -29,7 +29,7 @@ const PIN_IDLE_NS: u64 = 5_000_000_000;
 const PIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A request for a new snapshot counts as a duplicate while the current one is younger than this.
 const PIN_FRESH_NS: u64 = 2_000_000_000;
-/// Most snapshots of one partition that are pinned at a time.
+/// Maximum pinned snapshots per partition.
 const PINS_MAX: usize = 2;
 /// Minimum time before a piece is sent again. It doubles with each retransmission, because the link may just be slow.
 const RESEND_NS: u64 = 200_000_000;

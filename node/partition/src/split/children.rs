@@ -1,16 +1,16 @@
-//! The halves of a partition that is split begin on the cores of its members, in the turn in which each of these learns
-//! that the split is chosen.
+//! Starts the child partitions on each member's core, in the event loop turn in which it learns that the split is
+//! chosen.
 //!
 //! ```text
-//! leader    proposes the last entry ── it is chosen ── stops ── halves begin ── stands for election in both
-//! others    write it ── hear that it is chosen, or of a half ── stop ── halves begin ── wait for a leader
+//! leader      proposes the split entry ── chosen ── stops ── children start ── runs for election in both
+//! followers   persist it ── learn it is chosen, or of a child ── stop ── children start ── wait for a leader
 //! ```
 //!
-//! Nobody can hear that the entry is chosen before the leader has stopped, or its lease has run out. So no lease of the
-//! partition is in use when a half gets its first leader, and the halves begin with no promise and no binding, under
-//! new numbers. They go on with the outcomes of writes, the settings and the clock, and with the slots of the log.
+//! No follower can learn that the entry is chosen before the leader has stopped or its lease has expired. So no parent
+//! lease is in use when a child elects its first leader, and the children start with new member ids and no promises or
+//! bindings. They inherit the write outcomes, settings, clock and slot numbering.
 //!
-//! On the disk both share what is still whole. A shard cuts it in the background.
+//! On disk both share the parent's tree until the shard splits it in the background.
 
 use crate::error::CreateError;
 use crate::format::membership::{Charter, Membership};
@@ -29,14 +29,13 @@ use evenkeel_paxos::Member;
 use evenkeel_storage::{Child, Engine, PartitionError, RecoveredPartition, Uncut};
 use std::rc::{Rc, Weak};
 
-/// A member that has not got the last entry of its log by now does not get it any more: the others have stopped.
+/// A member that lacks the split entry after this long will never get it: the others have stopped.
 const MISSED_AFTER_NS: u64 = 5_000_000_000;
-/// Pause before halves that the log has no room for are begun again.
+/// Delay before retrying to start children when the WAL is full.
 const AGAIN_AFTER_NS: u64 = 5_000_000;
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
-    /// The partitions here that a split has made of this one, in the order of their keys. Those that were split again
-    /// are not among them, nor is what has come of them.
+    /// A partition's local children, in key order. Excludes those that have split again, and their descendants.
     pub fn heirs(&self, parent: PartitionId) -> Vec<Rc<Partition<D, R>>> {
         let ids = self.core.hub.families.borrow().heirs(parent);
         let partitions = self.core.partitions.borrow();
@@ -46,20 +45,21 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         heirs
     }
 
-    /// The member here that answers for a key of a partition: one of that partition or, if it was split, of the half that
-    /// owns the key.
+    /// The local replica that serves a key: the partition's or, after a split, that of the child that owns the key.
     pub fn owner(&self, id: PartitionId, generation: Generation, key: &[u8]) -> Option<Rc<Partition<D, R>>> {
         let heir = || self.heirs(id).into_iter().find(|heir| heir.row().owns(key));
         self.serving(id, generation).or_else(heir)
     }
 
-    /// Prepares the core for a member of a partition that comes from another one. If the half is known here, it begins.
-    /// If the other partition is here without that very split, it has missed it: the entry may still come, and after a
-    /// while the copy is given up. The quorum that chose the split was another one, so nothing is lost.
+    /// Prepares the core for a child partition's replica, and starts it if the child is known here. A local parent
+    /// without that split entry has missed it. The entry may still arrive, and after a timeout the parent replica is
+    /// discarded. It was not in the quorum that chose the split, so nothing is lost.
     ///
     /// # Errors
+    /// [`CreateError::Present`]: the parent must stay for now. [`CreateError::Forgotten`]: the parent has lost records,
+    /// so the child may have existed here.
+    ///
     /// [`CreateError::Present`]: the other partition has to stay for now. [`CreateError::Forgotten`]: it has lost
-    /// records, and nobody knows whether the half was here.
     pub(crate) async fn make_way(
         &self,
         row: &PartitionRow,
@@ -78,9 +78,9 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let Some(present) = present else { return Ok(()) };
         let names_it = |halves: [(PartitionId, Generation); 2]| halves.contains(&(row.id, row.generation));
         let since = present.life.miss_split(self.core.hub.now());
-        // A damaged copy is not worth the wait, and keeps the log from being trimmed.
+        // A damaged replica is not worth the wait, and blocks WAL trimming.
         let may_come = !present.is_damaged() && self.core.hub.now() < since.after(MISSED_AFTER_NS);
-        // The only copy is never given up.
+        // A sole replica is never discarded.
         if may_come || founders.len() == 1 || present.halves_in_log().is_some_and(names_it) {
             let (here, asked) = (present.member(), member.id);
             return Err(CreateError::Present { partition: parent, here, asked });
@@ -88,14 +88,14 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.drop_partition(parent, present.row().generation, None).await
     }
 
-    /// How often a partition here was split, since the start.
+    /// Splits on this shard since startup.
     pub fn split_count(&self) -> u64 {
         self.core.hub.families.borrow().split_count()
     }
 }
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
-    /// The partition, if it is here under this generation. A half may begin because somebody asks for it.
+    /// The local partition with this generation. Looking up a child may start it.
     pub fn partition(&self, id: PartitionId, generation: Generation) -> Option<Rc<Partition<D, R>>> {
         match self.present(id, generation) {
             Some(present) if present.is_split() => self.part(&present),
@@ -105,8 +105,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         self.present(id, generation)
     }
 
-    /// Somebody speaks of a partition that is not here. If the log of another one ends with the split that makes it, the
-    /// split is chosen: nobody knows of a half before.
+    /// Handles a reference to an unknown partition. If a local log ends with the split that creates it, that split is
+    /// chosen, because a child is never referenced earlier.
     fn hear_of_half(&self, id: PartitionId, generation: Generation) {
         let parent = self.hub.families.borrow().parent(id);
         let parent = parent.and_then(|parent| self.partitions.borrow().get(&parent).cloned());
@@ -119,14 +119,13 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
     }
 
-    /// The generation under which a partition is here, whole or not.
+    /// The generation of a local replica, intact or not.
     pub fn generation(&self, id: PartitionId) -> Option<Generation> {
         let whole = self.partitions.borrow().get(&id).map(|partition| partition.row().generation);
         whole.or_else(|| self.broken.borrow().get(&id).map(|broken| broken.copy().generation))
     }
 
-    /// Whether something is here that splits have made of this partition. An order to make it comes late then, and
-    /// must not bring it back without its items.
+    /// Whether a descendant of this partition is here. A create command is then late and must not resurrect it empty.
     pub fn is_outlived(&self, row: &PartitionRow) -> bool {
         let comes_of_it = |here: &PartitionRow| here.table == row.table && row.owns(&here.lower);
         // Ids grow from parent to child.
@@ -139,7 +138,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         partitions.get(&id).filter(|partition| partition.row().generation == generation).cloned()
     }
 
-    /// Takes a partition in, or its halves if its log has ended.
+    /// Registers a partition, or its children if its log has ended.
     pub fn admit(&self, partition: Rc<Partition<D, R>>) {
         self.enter(partition.clone());
         if partition.is_split() {
@@ -147,7 +146,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
     }
 
-    /// Puts the halves in the place of a partition whose log has ended. If that is refused, it is tried again soon.
+    /// Replaces a partition whose log has ended with its children. Retries soon if that is rejected.
     pub fn part(&self, parent: &Partition<D, R>) {
         match self.begin_halves(parent) {
             Ok(()) => parent.life.part(),
@@ -169,7 +168,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             return Err(reason.into());
         }
         let [Some(left), Some(right)] = split.halves.each_ref().map(|half| self.charter(half)) else {
-            // It was never taken in as a member, so the halves do not count on it either.
+            // It was never admitted, so it is not a member of the children either.
             parent.life.remove();
             return Ok(());
         };
@@ -179,7 +178,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             Child { id: row.id, generation: row.generation, meta: &metas[at] }
         };
         let last_timestamp = parent.last_timestamp();
-        // Whatever the halves write is behind the record of the split, so nobody has to wait for that one.
+        // The children's writes follow the split record in the WAL, so there is no need to wait for it.
         drop(self.engine.split(id, &split.halves[1].row.lower, [child(0), child(1)])?);
         self.leave(id);
         self.hub.families.borrow_mut().record_split(parent.row().parent, id);
@@ -193,7 +192,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         Ok(())
     }
 
-    /// Takes a half up with what its partition knew.
+    /// Opens a child with its parent's state.
     fn begin_half(
         &self,
         parent: &Partition<D, R>,
@@ -227,7 +226,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         self.open(described, &found, false).expect("there are no entries that could be malformed")
     }
 
-    /// What the member here is to know of a half; nothing if none is to be here.
+    /// The bootstrap record of a child's local replica; `None` if it has none here.
     fn charter(&self, half: &Half) -> Option<Charter> {
         let founders = Membership::first(&half.row.founders);
         let own = founders.seats().find(|seat| seat.place == self.hub.config.place)?;
@@ -235,11 +234,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 }
 
-/// Gives partitions that still share pages their own; yields whether that failed for some of them.
+/// Splits the trees that partitions still share. Returns whether any split failed.
 pub(crate) async fn cut<D: Disk, R: Runtime>(core: &Weak<Inner<D, R>>, engine: &Engine<D, R>) -> bool {
     let (mut tried, mut failed) = (Vec::new(), false);
     loop {
-        // The parts may have been split again while others were cut.
+        // The children may have split again while other trees were being split.
         let next = engine.uncut().into_iter().find(|uncut| !tried.contains(&uncut.parent));
         let (Some(Uncut { parent, parts }), Some(core)) = (next, core.upgrade()) else { return failed };
         tried.push(parent);

@@ -1,41 +1,41 @@
-//! Which partitions of a core have come from which by splits, and which may yet.
+//! The parent-child relations of a core's partitions, including expected children.
 
 use evenkeel_model::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Partitions by the one before them. It names some that are gone; whoever asks looks them up.
+/// Partitions by parent. May include dropped ones, so callers look them up.
 #[derive(Default)]
 pub(crate) struct Families {
-    /// Partitions that are here, behind those whose split has made them.
+    /// Local partitions as (parent, child) pairs.
     heirs: BTreeSet<(PartitionId, PartitionId)>,
-    /// The halves of which the log of a partition here speaks, with that partition.
+    /// Children listed in a local partition's log, mapped to that parent.
     expected: BTreeMap<PartitionId, PartitionId>,
     split_count: u64,
 }
 
 impl Families {
-    /// A partition is here that comes from another one.
+    /// Records a local child partition.
     pub fn add(&mut self, parent: PartitionId, id: PartitionId) {
         self.heirs.insert((parent, id));
     }
 
-    /// The partitions that have come from one.
+    /// A partition's children.
     pub fn heirs(&self, parent: PartitionId) -> Vec<PartitionId> {
         let all = (parent, PartitionId(0))..=(parent, PartitionId(u64::MAX));
         self.heirs.range(all).map(|&(_, id)| id).collect()
     }
 
-    /// The partitions that have come from this one or a later one.
+    /// The children of this partition and of all with higher ids.
     pub fn heirs_from(&self, first: PartitionId) -> Vec<PartitionId> {
         self.heirs.range((first, PartitionId(0))..).map(|&(_, id)| id).collect()
     }
 
-    /// The log of a partition names halves, which may be chosen or not.
+    /// Records the children in a logged split, chosen or not.
     pub fn expect(&mut self, parent: PartitionId, halves: [PartitionId; 2]) {
         self.expected.extend(halves.map(|half| (half, parent)));
     }
 
-    /// The partition whose log speaks of a half.
+    /// The partition whose log lists a child.
     pub fn parent(&self, half: PartitionId) -> Option<PartitionId> {
         self.expected.get(&half).copied()
     }

@@ -1,5 +1,5 @@
-//! The end of a partition that is split: its leader proposes the last entry of the log, and every member stops once it
-//! is chosen. `split/children.rs` has what takes its place.
+//! The parent's side of a split: its leader proposes the final log entry, and every member stops once that is chosen.
+//! See `split/children.rs` for the children.
 
 use crate::changelog::Parting;
 use crate::error::{ReadError, Redirect, WriteError};
@@ -23,16 +23,15 @@ component! {
 }
 
 impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
-    /// Has the group agree that it goes on in two halves; resolves once they are here. The ids and the key of a
-    /// partition's split never change, so this may be repeated, whoever leads.
+    /// Splits the partition, and resolves once both children exist locally. A split's ids and key never change, so this
+    /// is idempotent across leaders.
     ///
     /// # Errors
-    /// See [`WriteError`]; it may be repeated after any of them. With [`WriteError::Refused`] not all members can
-    /// follow yet.
+    /// See [`WriteError`]; all are retryable. [`WriteError::Refused`] means that not all members are ready yet.
     pub async fn split(self, split: &PlannedSplit) -> Result<(), WriteError> {
         if !self.partition.is_split() {
             self.partition.lead().await?;
-            // Transactions are not held up for a split that has to wait for something else.
+            // Do not block transactions for a split that cannot proceed anyway.
             self.may_split(split)?;
             self.partition.transactions().until_free_of_transactions().await?;
             let parting = self.partition.changelog().ready_to_part().await?;
@@ -44,7 +43,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         if self.partition.life.is_parted() { Ok(()) } else { Err(WriteError::NotOwned(self.id())) }
     }
 
-    /// Whether the logs of all members can have a last entry, as far as is known here.
+    /// Whether all members are known to support split entries.
     pub fn reads_splits(self) -> bool {
         let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
         let reads = |&place: &Place| match place == own {
@@ -54,7 +53,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         self.partition.redirect().members.places.iter().all(reads)
     }
 
-    /// The key that halves the bytes of its items; nothing if there is none inside its range.
+    /// The median key by item bytes; `None` if there is none inside the range.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -62,7 +61,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         self.engine().middle(self.id()).await.map_err(|error| self.partition.repair().cannot_read(error))
     }
 
-    /// Whether the last entry could be proposed now, or has been, whatever transactions are under way.
+    /// Checks that the split entry has been or could be proposed, ignoring open transactions.
     fn may_split(self, split: &PlannedSplit) -> Result<(), WriteError> {
         self.partition.check_open()?;
         if self.partition.halves_in_log().is_some() {
@@ -86,7 +85,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         last.map(drop).map_err(|refused| self.partition.not_proposed(NotProposed::Group(refused)))
     }
 
-    /// Proposes the last entry, or finds it in the log, where an earlier order or a former leader has put it.
+    /// Proposes the split entry, or finds one from an earlier command or leader.
     fn propose_split(self, split: &PlannedSplit, parting: &Parting<'_>) -> Result<Proposal, WriteError> {
         self.may_split(split)?;
         let reign = self.partition.leader_term()?;
@@ -118,8 +117,8 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         })
     }
 
-    /// The last entry of the log, behind one with the checksum `before`. The leader is the first founder of the halves.
-    /// `with` has its place, and the rows with which the halves begin.
+    /// Builds the split entry after the checksum `before`. The leader is the children's first initial member. `with`
+    /// has the entry's position and the children's initial rows.
     fn last_entry(
         self,
         with: Entry,
@@ -140,7 +139,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         entry(Generation((checksum as u32).max(1)))
     }
 
-    /// The last entry of the log is applied: from here on this member answers nobody and says nothing.
+    /// Stops this replica once the split entry is applied.
     pub(crate) fn end(self, group: &mut Group) {
         if group.leads() && self.errs(mistakes::SERVES_AFTER_SPLIT) {
             return;
@@ -157,7 +156,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         self.partition.replication().set_alarm(group);
     }
 
-    /// Somebody knows of a half that stands in the last entry of the log here: that entry is chosen.
+    /// Handles a reference to a child in the local split entry, which proves that entry chosen.
     pub(super) fn hear_of_half(self) {
         let (from, chosen) = {
             let group = self.group.borrow();
@@ -170,7 +169,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         });
     }
 
-    /// Whether the last entry of its log is chosen, applied or not.
+    /// Whether its split entry is chosen, applied or not.
     pub(crate) fn has_ended(self) -> bool {
         self.group.borrow().replica.configuration().is_last()
     }

@@ -1,4 +1,4 @@
-//! What a transaction has prepared here is written or dropped, once it is decided. Anybody may say so, as often as he likes.
+//! Commits or aborts a prepared transaction. Idempotent, and any caller may deliver the decision.
 
 use super::Transactions;
 use crate::error::WriteError;
@@ -17,7 +17,7 @@ use std::rc::Rc;
 /// participant may be in the future, and a restore between two different commit times would split the transaction.
 const DECIDED_AHEAD_NS_MAX: u64 = 100 * 365 * 24 * 3600 * 1_000_000_000;
 
-/// Items that one entry ends the waiting of.
+/// The prepared items that one entry resolves.
 #[derive(Default)]
 struct Batch {
     keys: Vec<Image>,
@@ -27,11 +27,11 @@ struct Batch {
 }
 
 impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
-    /// Writes what a transaction has prepared here, or drops it; does nothing if there is nothing of that number. Durable when
-    /// it returns. `decided` is when it was committed: what it writes is later.
+    /// Commits or discards a transaction's prepared writes, if there are any. Durable on return. `decided` is the
+    /// commit time; the writes get later timestamps.
     ///
     /// # Errors
-    /// See [`WriteError`]; it may be repeated after any of them.
+    /// See [`WriteError`]; all are retryable.
     pub async fn finish(
         self,
         transaction: u128,
@@ -55,7 +55,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             is_known = true;
             let keys: Vec<Image> = items.iter().map(|(_, key)| key.clone()).collect();
             let _latches = self.partition.latches.hold_all(&keys).await;
-            // Somebody else may have finished it meanwhile.
+            // Another caller may have finished it meanwhile.
             let is_left = |(_, key): &(u16, Image)| self.locks.is_held_by(transaction, key);
             let items: Vec<(u16, Image)> = items.into_iter().filter(is_left).collect();
             match commits {
@@ -66,7 +66,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if !is_known && self.errs(mistakes::NOTHING_PREPARED_UNSURE) {
             return Ok(());
         }
-        // Whoever hears that nothing is prepared here may delete what says how it was decided.
+        // After this response the caller may delete the ledger row with the decision.
         self.all_settled(reign).await
     }
 
@@ -88,7 +88,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         for (ordinal, key) in items {
             let row: Image = Rc::from(row_key(&self.partition.margin, transaction, ordinal));
             let prepared = self.partition.newest(&row).await.map_err(WriteError::from_read)?.image;
-            // If there is none, it was lost with the reign.
+            // If the row is missing, it was lost with the leader term.
             let Some(prepared) = prepared else { return Err(self.partition.redirect().into()) };
             let before = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
             let bytes = self.partition.entry_bytes(WriteSize::of(&key, before.as_deref(), Some(&prepared)));
@@ -132,7 +132,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self.end_waiting(transaction, batch, Timestamp(0), reign)
     }
 
-    /// Proposes the entry that ends the waiting of some items, and lets go of them.
+    /// Proposes the entry that resolves some prepared items, and unlocks them.
     fn end_waiting(
         self,
         transaction: u128,

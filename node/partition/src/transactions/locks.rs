@@ -1,9 +1,7 @@
-//! Locks on items that wait for the decision of a transaction. They are rows of the partition, so a new leader reads them
-//! before anybody writes.
+//! Locks on prepared items. They are stored as rows, which a new leader reads before accepting writes.
 //!
-//! A locked item can be read alone. Others write it once the entry that ends the transaction is proposed, and read it
-//! together with other items once that is applied: otherwise they could see one item of the transaction old and another
-//! one new.
+//! Single-item reads ignore locks. Writes may proceed once the entry that ends the transaction is proposed.
+//! Transactional reads must wait until it is applied, or they could see only part of the transaction.
 
 use super::Transactions;
 use super::prepared_row::{PreparedItem, parse_key};
@@ -21,13 +19,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Most items of a partition that may be locked at once. Each takes its key in memory, twice.
+/// Maximum locked items per partition. Each key is held in memory twice.
 const LOCKED_ITEMS_MAX: usize = 10_000;
-/// So many transactions are remembered when they are over. Of all others it is only known when the last one was.
+/// This many finished transactions are remembered. For older ones only the latest end time is kept.
 const OVER_KEPT: usize = 1024;
 /// How long a write waits for a lock: transactions take a few round trips.
 const LOCK_PATIENCE: Duration = Duration::from_millis(100);
-/// How long a partition that is to be split takes no more transactions, and waits for those that are here.
+/// How long a splitting partition rejects new transactions while open ones drain.
 const CLOSED_FOR: Duration = Duration::from_secs(5);
 
 const _: () = assert!(LOCKED_ITEMS_MAX < u16::MAX as usize, "rows of a transaction are numbered in 16 bits");
@@ -37,50 +35,50 @@ const _: () = assert!(LOCKED_ITEMS_MAX < u16::MAX as usize, "rows of a transacti
 pub(crate) struct Locks {
     /// Items that are locked.
     count: Cell<u32>,
-    /// Until it is read which ones these are, all are.
+    /// Until the lock rows are read, all keys count as locked.
     are_unread: Cell<bool>,
     /// The last entry that the leader has adopted.
     adopted: Cell<Slot>,
-    /// Whether there may be names of transactions.
+    /// Whether there may be transaction tokens.
     has_tokens: Cell<bool>,
-    /// Where the last item was deleted, or the reign began.
+    /// The slot of the last delete, or of the start of the term.
     last_delete: Cell<Slot>,
-    /// Until when nothing is prepared, because the partition is about to be split.
+    /// Prepares are rejected until this time, because a split is pending.
     closed_until_ns: Cell<u64>,
     held: RefCell<Held>,
 }
 
 #[derive(Default)]
 struct Held {
-    /// By number.
+    /// By id.
     transactions: BTreeMap<u128, Open>,
     /// The transaction that has locked a key.
     keys: BTreeMap<Image, u128>,
-    /// Keys that are free for writers, and the slots of the entries because of which they are.
+    /// Keys unlocked for writers, with the slots of the entries that unlock them.
     ending: Vec<(Slot, Image)>,
-    /// The last transactions that are over here, each with a time that is not before its own.
+    /// Recently finished transactions, each with an upper bound on its timestamp.
     over: VecDeque<(u128, Timestamp)>,
-    /// Not before the own time of any other one that is over here.
+    /// An upper bound on the timestamps of all other finished transactions.
     others_until: Timestamp,
     /// No transaction has a later commit time here.
     last_commit: Timestamp,
 }
 
-/// An item of a transaction that waits for its decision.
+/// A prepared item.
 struct Waiting {
     transaction: u128,
-    /// The name of the request.
+    /// The request token.
     token: u128,
     /// The number of its row.
     ordinal: u16,
     key: Image,
 }
 
-/// A transaction that waits for its decision.
+/// A prepared transaction.
 struct Open {
     /// Since when this leader has known of it.
     since_ns: u64,
-    /// The name of the request.
+    /// The request token.
     token: u128,
     /// The numbers of its rows with the keys of its items, in order.
     items: Vec<(u16, Image)>,
@@ -123,13 +121,13 @@ impl Locks {
         self.last_delete.set(slot);
     }
 
-    /// Where the last item was deleted, or the reign began.
+    /// The slot of the last delete, or of the start of the term.
     pub fn last_delete(&self) -> Slot {
         self.last_delete.get()
     }
 
-    /// A reign begins with what transactions have left. `end` is where and when the log's last entry was made: it may have
-    /// deleted an item, or have been the end of a transaction.
+    /// Starts a term with the replicated transaction state. `end` and the timestamp are those of the last log entry,
+    /// which may have deleted an item or ended a transaction.
     pub fn begin_reign(&self, standing: Standing, (end, timestamp): (Slot, Timestamp)) {
         self.count.set(standing.prepared);
         self.are_unread.set(standing.prepared > 0);
@@ -140,18 +138,18 @@ impl Locks {
         self.held.replace(Held { others_until: timestamp, last_commit: timestamp, ..Held::default() });
     }
 
-    /// What transactions have left, as last proposed. An entry that changes this must say so.
+    /// The transaction state as last proposed. An entry that changes it must carry the new state.
     pub fn standing(&self) -> Standing {
         let (prepared, has_tokens) = (self.count.get(), self.has_tokens.get());
         Standing { prepared, has_tokens, decided: Timestamp(0) }
     }
 
-    /// An entry was proposed that says whether there may be names of transactions.
+    /// Records a proposed change to whether there may be transaction tokens.
     pub fn note_tokens(&self, has_tokens: bool) {
         self.has_tokens.set(has_tokens);
     }
 
-    /// A transaction is over here. `latest` is the greatest time in the log.
+    /// Records a finished transaction. `latest` is the highest timestamp in the log.
     pub fn note_end(&self, transaction: u128, latest: Timestamp) {
         let mut held = self.held.borrow_mut();
         if held.over.iter().all(|(over, _)| *over != transaction) {
@@ -164,7 +162,7 @@ impl Locks {
         }
     }
 
-    /// Whether a transaction of this time may be over here. Whatever it has left in the log is later.
+    /// Whether a transaction with this timestamp may have finished here. All its log entries have later timestamps.
     pub fn may_be_over(&self, transaction: u128, time: Timestamp) -> bool {
         let held = self.held.borrow();
         time <= held.others_until || held.over.iter().any(|(over, _)| *over == transaction)
@@ -175,7 +173,7 @@ impl Locks {
         self.held.borrow().keys.get(key) == Some(&transaction)
     }
 
-    /// Whether a request of this name waits for its decision in another transaction than this one.
+    /// Whether another transaction with this request token is prepared.
     pub fn is_under_way(&self, token: u128, transaction: u128) -> bool {
         let held = self.held.borrow();
         held.transactions.iter().any(|(&number, open)| number != transaction && open.token == token)
@@ -186,7 +184,7 @@ impl Locks {
         self.held.borrow().transactions.get(&transaction).map_or_else(Vec::new, |open| open.items.clone())
     }
 
-    /// The number of the next row of a transaction that is to lock so many more items; nothing if that is not possible now.
+    /// The next row number for a transaction that locks `items` more items. `None` if it cannot lock them now.
     pub fn next_row(&self, transaction: u128, items: usize, now_ns: u64) -> Option<u16> {
         let held = self.held.borrow();
         let last = held.transactions.get(&transaction).and_then(|open| open.items.last());
@@ -195,7 +193,7 @@ impl Locks {
         u16::try_from(next).ok().filter(|_| !is_full && now_ns >= self.closed_until_ns.get())
     }
 
-    /// Locks keys for a transaction that carries out the request of this name; their rows are numbered from `first` on.
+    /// Locks keys for a transaction with this request token. Their rows are numbered from `first`.
     pub fn lock(&self, transaction: u128, token: u128, first: u16, keys: &[Image], now_ns: u64) {
         assert!(self.held.borrow().keys.len() + keys.len() <= LOCKED_ITEMS_MAX, "locks are bounded");
         let mut held = self.held.borrow_mut();
@@ -218,7 +216,7 @@ impl Locks {
         self.are_unread.get() || self.held.borrow().transactions.values().any(|open| open.pins_features)
     }
 
-    /// Lets go of keys that a transaction has locked. Whoever reads several items waits until the entry in `slot` is applied.
+    /// Unlocks a transaction's keys. Transactional reads still wait until `slot` is applied.
     pub fn release(&self, transaction: u128, keys: &[Image], slot: Slot, applied: Slot) {
         let mut held = self.held.borrow_mut();
         let Held { transactions, keys: locked, ending, .. } = &mut *held;
@@ -236,7 +234,7 @@ impl Locks {
         self.recount(&held);
     }
 
-    /// Whether an item must not be read together with others.
+    /// Whether an item is blocked for transactional reads.
     pub fn hides(&self, key: &[u8], applied: Slot) -> bool {
         let is_ending = |(slot, ending): &(Slot, Image)| *slot > applied && **ending == *key;
         self.holds(key) || self.held.borrow().ending.iter().any(is_ending)
@@ -248,8 +246,7 @@ impl Locks {
 }
 
 impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
-    /// Reads which items are locked, unless this leader knows. The first one in a reign waits until everything is applied that
-    /// this leader has adopted.
+    /// Loads the locks unless they are known. The first call in a term waits until all adopted entries are applied.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -307,10 +304,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         held.transactions.iter().map(|(&number, open)| (number, known_for(open))).collect()
     }
 
-    /// Waits until this leader has known for so long of a transaction that waits for its decision, or leads no more.
+    /// Waits until this leader has known a prepared transaction for `after`, or loses leadership.
     ///
     /// # Errors
-    /// See [`ReadError`]: it cannot be read what is prepared.
+    /// See [`ReadError`]: the prepared rows cannot be read.
     pub async fn until_abandoned(self, after: Duration) -> Result<(), ReadError> {
         loop {
             let leads = || self.partition.reign().is_some() && !self.partition.is_closed();
@@ -328,10 +325,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }
     }
 
-    /// Takes no more transactions for a while, and waits until nothing is prepared.
+    /// Temporarily rejects new transactions and waits until nothing is prepared.
     ///
     /// # Errors
-    /// Something is still prepared; it may be repeated.
+    /// A transaction is still prepared; the call may be retried.
     pub(crate) async fn until_free_of_transactions(self) -> Result<(), WriteError> {
         let until_ns = self.hub().runtime.now_ns() + CLOSED_FOR.as_nanos() as u64;
         self.locks.closed_until_ns.set(until_ns);

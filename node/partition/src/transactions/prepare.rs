@@ -1,5 +1,5 @@
-//! Actions of a transaction are held against the newest items. What they make of these is written at once if all of them are
-//! here. Otherwise it is kept, and the items are locked, until the transaction is decided.
+//! Evaluates a transaction's actions on the newest items. If all are in this partition, the results are committed
+//! immediately. Otherwise they are stored, and the items locked, until the decision.
 
 use super::{
     Action, Change, FaultKind, Finding, Preparation, PreparedAs, READS_AT_ONCE_MAX, TOGETHER_BYTES_MAX,
@@ -24,34 +24,35 @@ use evenkeel_model::{ItemError, PartitionId, Slot, Timestamp, stamp_item};
 use evenkeel_storage::{Entry, Newest, NoteBytes, Operation, Operations, Refused};
 use std::rc::Rc;
 
-/// A coordinator's clock may be so far ahead of the partition's, in nanoseconds: that goes on from it.
+/// How far a coordinator's clock may lead the partition's, in nanoseconds. The partition's clock advances to it.
 const AHEAD_NS_MAX: u64 = 500_000_000;
-/// Room for what the entry that commits an item says besides: its own row, and the name of the request.
+/// Space reserved in an item's commit entry for its prepared row and the request token.
 const BESIDE_BYTES_MAX: usize = 4 * ENCODED_KEY_BYTES_MAX;
 
-/// What has become of the actions while the latches of their items were held.
+/// The outcome of the latched phase of a prepare.
 enum Said {
     /// An entry was proposed.
     Proposed(Proposal, PreparedAs),
-    /// Nothing was done. The answer may speak of entries that are not chosen yet.
+    /// Nothing was done. The response may reveal unchosen entries.
     Found(PreparedAs),
 }
 
-/// An action that was held against its item.
+/// An evaluated action.
 struct Judged {
     fault: FaultKind,
     /// Whether it puts an item with a key attribute of a wrong type.
     is_mistyped: bool,
     /// The newest image before.
     before: Option<Image>,
-    /// The item that the action makes; nothing if there is none afterwards, or if it only has a condition.
+    /// The resulting item; `None` for a delete or a condition check.
     item: Option<Vec<u8>>,
     /// The size by which it is charged.
     bytes: u64,
 }
 
 impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
-    /// Checks actions against the newest items, and keeps what they make of them until the decision. What it says is durable.
+    /// Evaluates actions on the newest items and stores the results until the decision. The returned outcome is
+    /// durable.
     ///
     /// # Errors
     /// See [`WriteError`]; after [`WriteError::Unknown`] and [`WriteError::Log`] it may be done or not.
@@ -77,7 +78,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }
     }
 
-    /// The keys of all actions, in order; nothing if some of them belong to another partition.
+    /// The keys of all actions, in order; `None` if some belong to another partition.
     fn keys_of(self, asked: &Preparation<'_>) -> Result<Option<Vec<Image>>, WriteError> {
         let mut sorted: Vec<&[u8]> = asked.actions.iter().map(|action| action.key).collect();
         sorted.sort_unstable();
@@ -99,8 +100,8 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         Ok(Some(asked.actions.iter().map(|action| Rc::from(action.key)).collect()))
     }
 
-    /// Whether all members can read what transactions leave. Once the log says something of that kind, nobody comes in who
-    /// cannot.
+    /// Whether all members support transaction metadata. Once the log has any, members without support are not
+    /// admitted.
     fn may_leave_traces(self) -> bool {
         self.partition.work.is_any()
             || !self.partition.group.borrow().meta.kept.is_none()
@@ -142,7 +143,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }
     }
 
-    /// What is known of the request, unless it is new.
+    /// The recorded outcome of the request, unless it is new.
     async fn known_request(
         self,
         asked: &Preparation<'_>,
@@ -163,7 +164,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }))
     }
 
-    /// Holds an action against the newest image of its item, whose latch is held.
+    /// Evaluates an action on the newest image of its latched item.
     async fn judge(self, key: &Image, action: &Action<'_>, newest: Newest) -> Result<Judged, WriteError> {
         let before = newest.image.as_ref();
         let made = match action.change.map(|change| new_item(key, change, before)) {
@@ -201,11 +202,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         Ok(Judged { fault, is_mistyped, before: newest.image, item, bytes })
     }
 
-    /// Why an item cannot stand in an index of the table, if that is so.
+    /// Why an item is invalid for an index, if it is.
     ///
     /// # Errors
-    /// The entry that has the item, with all that follows from it, could not be written: once the transaction is decided, that
-    /// must be possible.
+    /// The item's entry with its derived rows could not be written. A decided commit must never fail.
     fn index_fault(
         self,
         key: &Image,
@@ -227,8 +227,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         Ok(None)
     }
 
-    /// If the actions may be a late copy, or come from a clock that is far ahead: the time that theirs should be a little
-    /// above.
+    /// The timestamp to retry above, if the prepare may be a late duplicate or its clock is far ahead.
     fn other_time(self, asked: &Preparation<'_>) -> Option<Timestamp> {
         let own = Timestamp(self.hub().wall_ns()).max(self.partition.last_timestamp());
         let is_ahead = asked.time.0 > own.0.saturating_add(AHEAD_NS_MAX);
@@ -236,7 +235,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         (is_ahead || is_late && !self.errs(mistakes::OLD_PREPARE_TAKEN)).then_some(own)
     }
 
-    /// Writes what the actions make of the items, which are all that the transaction is about.
+    /// Commits a single-partition transaction.
     fn write_at_once(
         self,
         asked: &Preparation<'_>,
@@ -256,7 +255,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
                 cause: Cause::Request,
             })
             .collect();
-        // Each such entry says that there are names: whoever looks after them may say at any time that there are none.
+        // Every such entry sets the token flag, because the TTL sweep may clear it at any time.
         let beside = Beside {
             put: self.name_rows(&keys[0], asked.request),
             standing: Some(Standing { has_tokens: true, ..standing }),
@@ -269,7 +268,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         Ok(Said::Proposed(proposal, PreparedAs::Done(findings)))
     }
 
-    /// Keeps what the actions make of the items, and locks these.
+    /// Stores the actions' results as prepared rows and locks the items.
     fn keep(
         self,
         asked: &Preparation<'_>,
@@ -329,7 +328,7 @@ fn new_item(key: &[u8], change: Change<'_>, before: Option<&Image>) -> Result<Op
     Ok(Some(item))
 }
 
-/// The proposal; nothing if its entry is too large, but fewer actions may fit into one.
+/// The proposal, or `None` if its entry is too large but fewer actions may fit.
 fn fitting(proposed: Result<Proposal, WriteError>, actions: usize) -> Result<Option<Proposal>, WriteError> {
     match proposed {
         Err(WriteError::Refused(Refused::TooLarge { .. })) if actions > 1 => Ok(None),
@@ -337,9 +336,8 @@ fn fitting(proposed: Result<Proposal, WriteError>, actions: usize) -> Result<Opt
     }
 }
 
-/// What there is to say of each action. As in DynamoDB, the first key attribute of a wrong type is the only fault that is
-/// told, and after that the first empty one. If it `shows_replaced`, the items that are replaced are told too: what a write
-/// costs in indexes depends on them.
+/// The result of each action. As in DynamoDB, the first wrongly typed key attribute is the only error reported, or else
+/// the first empty one. With `shows_replaced`, old items are included, because index write costs depend on them.
 fn findings(actions: &[Action<'_>], judged: &[Judged], shows_replaced: bool) -> Vec<Finding> {
     let is_empty = |one: &Judged| matches!(one.fault, FaultKind::EmptyIndexKey(_));
     let only = judged.iter().position(|one| one.is_mistyped).or_else(|| judged.iter().position(is_empty));

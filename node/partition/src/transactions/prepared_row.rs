@@ -1,13 +1,13 @@
-//! How an item is kept that waits for the decision of a transaction: as a row in the partition's margin.
+//! The format of a prepared item, which is stored as a system row.
 //!
-//! Behind the header of every stored image stand, all integers little-endian:
+//! These fields follow the header of every stored image. Integers are little-endian.
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 1 | what a commit makes of the item: 0 it stays, 1 it is replaced, 2 it goes; 4 more for the first action of a request |
-//! | 2 | length of the key |
-//! | 16 | the name of the request |
-//! | 8 | a hash of its actions |
+//! | 1 | commit action: 0 keep, 1 replace, 2 delete; plus 4 for a request's first action |
+//! | 2 | key length |
+//! | 16 | request token |
+//! | 8 | hash of the request's actions |
 //! | … | key, new item |
 
 use evenkeel_model::ItemError;
@@ -22,25 +22,25 @@ const REPLACED: u8 = 1;
 const GOES: u8 = 2;
 const IS_FIRST: u8 = 4;
 
-/// An item that waits.
+/// A prepared item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PreparedItem<'a> {
     /// What a commit does to the item.
     pub fate: Fate<'a>,
-    /// Whether the first action of the request is about it.
+    /// Whether it is the target of the request's first action.
     pub is_first: bool,
-    /// The name of the request, and a hash of its actions.
+    /// The request token and a hash of its actions.
     pub request: (u128, u64),
     /// The encoded key.
     pub key: &'a [u8],
 }
 
-/// What a commit makes of an item.
+/// What a commit does to an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate<'a> {
     /// It stays as it is: the transaction only has a condition on it.
     Stays,
-    /// This one, as `model::encode_item` made it, takes its place.
+    /// It is replaced by this item, encoded by `model::encode_item`.
     Replaced(&'a [u8]),
     /// It is removed.
     Goes,
@@ -64,10 +64,10 @@ impl<'a> PreparedItem<'a> {
         aside_image(&body)
     }
 
-    /// The item in a stored row.
+    /// Decodes a prepared row.
     ///
     /// # Errors
-    /// There is none, or a later program has written it.
+    /// The row is malformed, or from a newer release.
     pub fn parse(image: &'a [u8]) -> Result<PreparedItem<'a>, ItemError> {
         PreparedItem::read(image).ok_or_else(|| ItemError::Malformed("invalid prepared item".to_owned()))
     }

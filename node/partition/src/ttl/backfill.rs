@@ -71,7 +71,8 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         let key = Rc::from(self.partition.margin.key(Aside::Head, KEY_SUFFIX));
         let image = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
         let stored = image.as_deref().and_then(ProgressRow::parse);
-        // After TTL is enabled, and in the right child of a split, a walk is about to schedule all items anyway.
+        // After TTL is enabled, and in the right child of a split, a full backfill is about to schedule all items
+        // anyway.
         let is_covered =
             head.walks.iter().any(|walk| walk.index == TableId(0) && walk.from <= self.partition.row.lower);
         let next = match stored {

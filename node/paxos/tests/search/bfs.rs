@@ -33,19 +33,19 @@ pub struct Bounds {
     pub exchanges: u8,
     /// Support messages that are delivered like all others.
     pub supports: u8,
-    /// Hand-overs from one node to another.
+    /// Leadership transfers.
     pub transfers: u8,
     /// Commit messages sent.
     pub announcements: u8,
     /// The swaps left: the member to remove and the one to add.
     pub swaps: Vec<(usize, usize)>,
-    /// Requests for a number for a new member.
+    /// Member id reservations.
     pub reservations: u8,
     /// Requests to grow by the second and third node.
     pub growths: u8,
-    /// Requests to end the log.
+    /// Requests to seal the log.
     pub ends: u8,
-    /// Links that carry nothing, either way.
+    /// Links that are down in both directions.
     pub down: Vec<(usize, usize)>,
 }
 
@@ -66,7 +66,7 @@ struct State {
     index: u32,
 }
 
-/// A world in which node 0 leads, everybody knows that its no-op is chosen, and nothing is under way.
+/// A quiescent world in which node 0 leads and all members know that its no-op is chosen.
 pub fn led(trap: Option<Trap>, joiners: &[MemberKind]) -> World {
     let mut world = fresh(trap, joiners);
     script(&mut world, &[Move::Campaign { node: 0 }]);
@@ -74,12 +74,12 @@ pub fn led(trap: Option<Trap>, joiners: &[MemberKind]) -> World {
     world
 }
 
-/// A world in which nothing has happened yet, with three founders.
+/// A fresh world with three initial members.
 pub fn fresh(trap: Option<Trap>, joiners: &[MemberKind]) -> World {
     founded(trap, 3, joiners)
 }
 
-/// A world in which nothing has happened yet. The numbers of those that may come in are reserved.
+/// A fresh world, with the joiners' ids already reserved.
 pub fn founded(trap: Option<Trap>, founders: u32, joiners: &[MemberKind]) -> World {
     let mut world = World::new(settings(trap), founders, joiners, founders + joiners.len() as u32);
     world.counts_events = false;
@@ -102,7 +102,7 @@ pub fn script(world: &mut World, moves: &[Move]) {
     }
 }
 
-/// Searches until it finds a breach, has exhausted the bounds, or has seen this many states.
+/// Searches until it finds a violation, exhausts the bounds or reaches `states_max`.
 pub fn search(world: World, bounds: Bounds, states_max: usize) -> Report {
     let mut report = Report::default();
     let mut seen: HashSet<u64> = HashSet::new();

@@ -1,15 +1,15 @@
-//! Changes of members, as their callers make them, and the numbers that are given to new members.
+//! Membership changes as callers issue them, and member id assignment.
 
 use crate::world::{Violation, World};
 use evenkeel_model::{Ballot, Slot};
 use evenkeel_paxos::{EntryKind, Facts, MemberId, Refused, Trap};
 
-/// The numbers that leaders were asked for.
+/// The ids requested from leaders.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Numbers {
     /// Those whose entries are not known to be chosen.
     reserved: Vec<Reserved>,
-    /// Those under which members may be made.
+    /// Ids under which members may be created.
     given: Vec<MemberId>,
 }
 
@@ -24,7 +24,7 @@ impl World {
     pub fn swap(&mut self, at: usize, remove: usize, add: usize) -> Result<(), Violation> {
         let add = self.nodes[add].replica.member();
         let remove = MemberId(remove as u32 + 1);
-        // A change that would break a rule is refused, and nothing happens.
+        // An invalid change is rejected without effect.
         self.act(at, |replica, now, facts, out| replica.swap(now, remove, add, facts, out)).map(drop)
     }
 
@@ -33,7 +33,7 @@ impl World {
         self.act(at, |replica, now, facts, out| replica.grow(now, add, facts, out)).map(drop)
     }
 
-    /// Has a leader propose the last entry of its log, if all members are ready for that.
+    /// Makes a leader seal its log, if all members are ready.
     pub fn end(&mut self, at: usize) -> Result<(), Violation> {
         let ended = self.act(at, |replica, now, facts, out| {
             let last = replica.may_end(now, facts)?;
@@ -58,14 +58,14 @@ impl World {
         if is_hasty { self.give(|_| true) } else { Ok(()) }
     }
 
-    /// A leader has chosen entries: the numbers that it has reserved by them are given to those who asked.
+    /// Hands out the ids whose reservations this leader has chosen.
     pub fn give_numbers(&mut self, at: usize) -> Result<(), Violation> {
         let leader = &self.nodes[at].replica;
         let (ballot, chosen) = (leader.promised(), leader.chosen().slot);
         self.give(|reserved| reserved.ballot == ballot && reserved.slot <= chosen)
     }
 
-    /// OneNumber: no number is given twice.
+    /// OneNumber: no id is assigned twice.
     fn give(&mut self, which: impl Fn(&Reserved) -> bool) -> Result<(), Violation> {
         let Numbers { reserved, given } = &mut self.numbers;
         for Reserved { number, .. } in reserved.extract_if(.., |reserved| which(reserved)) {

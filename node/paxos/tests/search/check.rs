@@ -8,9 +8,8 @@ use evenkeel_paxos::{
 };
 
 impl World {
-    /// A replica says that its log is chosen up to here. Agreement: no other entry was ever said to be
-    /// chosen in that slot. The index never goes back. Entries that a leader chooses are on the disks of a
-    /// quorum.
+    /// Checks a replica's commit report. Agreement: no other entry was ever reported chosen in that slot, the commit
+    /// index never regresses, and entries chosen by a leader are durable on a quorum.
     pub fn committed(&mut self, at: usize, chosen: Anchor) -> Result<(), Violation> {
         let id = self.nodes[at].id();
         let before = self.nodes[at].committed;
@@ -43,7 +42,7 @@ impl World {
         Ok(())
     }
 
-    /// A chosen write must follow the entry behind which it was proposed.
+    /// A chosen write must follow the entry after which it was proposed.
     fn check_chain(&self, slot: Slot, checksum: u128) -> Result<(), Violation> {
         let parent = self.parents.get(&checksum);
         let before = self.chosen.get(&Slot(slot.0 - 1));
@@ -86,8 +85,8 @@ impl World {
         self.check_tail(at)
     }
 
-    /// Tail: what is before the beginning of a log replica's log is on the disks of both other members. An outdated
-    /// leader cannot tell who these are.
+    /// Tail: entries before a log replica's start are durable on both other members. A stale leader does not know which
+    /// those are.
     fn check_tail(&self, at: usize) -> Result<(), Violation> {
         let leader = &self.nodes[at].replica;
         let members = || leader.configuration().members();
@@ -192,7 +191,7 @@ impl World {
         self.check_end(at)
     }
 
-    /// End: nothing stands behind the last entry of a log.
+    /// End: no entry follows a log's final entry.
     fn check_end(&self, at: usize) -> Result<(), Violation> {
         let view = &self.nodes[at].view;
         let Some((_, before)) = view.entries().split_last() else { return Ok(()) };

@@ -48,8 +48,8 @@ fn no_random_walk_breaks_an_invariant_and_every_group_comes_back() {
     walk_all(&Plan::default(), seeds(3000));
 }
 
-/// A member is bound to a damaged leader that has stopped, and the candidate does not probe it. The member is new in the
-/// first walk, and the candidate in the second.
+/// A member is bound to a leader with corrupt data that has stepped down, and the candidate does not probe it. The
+/// member is new in the first walk, the candidate in the second.
 #[test]
 fn walks_that_failed_once_pass() {
     for seed in [33_131, 141_575] {

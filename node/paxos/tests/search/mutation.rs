@@ -1,15 +1,15 @@
-//! The mutation score: each known mistake is switched on, and the search must find it.
+//! Mutation testing: the search must catch each known mutant.
 //!
-//! A search that finds nothing proves little unless it is known to find real mistakes. `EVENKEEL_LONG=1`
-//! prints how many seeds each one took; the table in `docs/internals/consensus.md` has these numbers.
+//! A clean search proves little unless it is known to find real bugs. `EVENKEEL_LONG=1` prints how many seeds each
+//! mutant took; see the table in `docs/internals/consensus.md`.
 
 use crate::walk::{Plan, walk};
 use crate::{bfs, scenarios};
 use evenkeel_paxos::Trap;
 use std::time::Instant;
 
-/// Mistakes that random walks find. Each has a seed that found it when this was written. That seed is tried
-/// first, so that the usual run is short; any other would do as well.
+/// Mutants caught by random walks, each with a seed that once caught it. That seed is tried first only to keep the run
+/// short.
 const BY_WALK: [(Trap, u64); 22] = [
     (Trap::AcceptedBeforeDurable, 5),
     (Trap::OwnVoteOnSubmission, 6),
@@ -35,7 +35,7 @@ const BY_WALK: [(Trap, u64); 22] = [
     (Trap::IdentityFromBallot, 6),
 ];
 
-/// Mistakes that breadth-first search finds from a prepared start.
+/// Mutants caught by breadth-first search from a prepared state.
 const BY_SEARCH: [Trap; 15] = [
     Trap::PromiseBeforeDurable,
     Trap::PromiseComesBackOlder,
@@ -55,7 +55,7 @@ const BY_SEARCH: [Trap; 15] = [
     Trap::EntryBehindTheLast,
 ];
 
-/// More seeds than any of these mistakes needs.
+/// More seeds than any of these mutants needs.
 const SEEDS_MAX: u64 = 1_000_000;
 const STATES_MAX: usize = 1_000_000;
 
@@ -106,7 +106,7 @@ fn every_mistake_is_found_breadth_first() {
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
-/// A leader that has its whole log may make the same mistake as one that has trimmed it.
+/// The bug is possible whether or not the leader has trimmed its log.
 #[test]
 fn a_log_replica_that_begins_behind_what_another_member_lacks_is_found() {
     let (world, bounds) = scenarios::late_log_replica(Trap::LogReplicaWithoutTail, false);
@@ -117,12 +117,10 @@ fn a_log_replica_that_begins_behind_what_another_member_lacks_is_found() {
     assert_eq!(bfs::search(right, same, 20_000).violation, None);
 }
 
-/// The same starts without the mistake. This shows that the search finds the mistake and not a flaw of the
-/// start.
+/// Runs the same initial states without the mutant, to show that the mutant causes the violation.
 #[test]
 fn no_prepared_start_breaks_an_invariant_by_itself() {
-    // Two starts already include their mistake: a ballot used without a promise, and a clock that stood
-    // still.
+    // Two initial states already contain their bug: a ballot used without a promise, and a stopped clock.
     let contain_it = [Trap::PrepareBeforeDurable, Trap::ClockStopsInPause];
     for trap in BY_SEARCH.into_iter().filter(|trap| !contain_it.contains(trap)) {
         let (mut world, bounds) = scenarios::for_trap(trap).expect("each has its scenario");

@@ -14,11 +14,11 @@ pub const NODES_MAX: usize = 6;
 
 pub const SUPPORT: SupportSettings = SupportSettings { lease_ns: 6, drift_ns: 2, period_ns: 2, trap: None };
 
-/// The surroundings of a group, answered from the support of one core.
+/// A group's environment, backed by one core's support state.
 pub struct Surroundings<'a> {
     pub settings: &'a Settings,
     pub supports: &'a Supports,
-    /// The members with damaged content, one bit each.
+    /// Bitmask of members with corrupt data.
     pub damaged: u32,
 }
 
@@ -92,13 +92,13 @@ pub struct Node {
     pub queue: VecDeque<Write>,
     pub durable: Token,
     pub held: Vec<Held>,
-    /// The last slot reported as chosen in this life.
+    /// The last slot reported as chosen in this incarnation.
     pub committed: Slot,
     /// The disk is gone, and with it the member.
     pub lost: bool,
     /// Messages from and to this node do not arrive.
     pub cut: bool,
-    /// Earlier promises, for the mistake that forgets the last one.
+    /// Earlier promises, for the mutant that forgets the last one.
     pub promises: Vec<Ballot>,
 }
 
@@ -141,15 +141,14 @@ impl Node {
         (self.replica.standing() == Standing::Leader).then(|| self.replica.promised())
     }
 
-    /// Whether its log ends with a change of members that it does not know to be chosen.
+    /// Whether its log ends with a pending membership change.
     pub fn is_changing(&self) -> bool {
         let is_open = self.replica.end().slot > self.replica.chosen().slot;
         let last = self.view.entries().last();
         is_open && last.is_some_and(|entry| matches!(entry.kind, EntryKind::Swap(_)))
     }
 
-    /// Stops at once and starts again. Of the writes under way, the first `records` are on the device, and
-    /// `entries` entries of the next one.
+    /// Crashes and restarts. The first `records` in-flight writes survive, plus `entries` entries of the next.
     pub fn crash(&mut self, records: usize, entries: usize, trap: Option<Trap>, unclean: bool) {
         for write in self.queue.drain(..).take(records + 1).enumerate() {
             let (at, write) = write;

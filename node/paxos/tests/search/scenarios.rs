@@ -4,7 +4,7 @@ use crate::bfs::{Bounds, founded, fresh, led, script};
 use crate::world::{Move, World};
 use evenkeel_paxos::{MemberKind, Trap};
 
-/// All scenarios, with one mistake switched on or none.
+/// All scenarios, with at most one mutant enabled.
 pub fn all(trap: Option<Trap>) -> Vec<(&'static str, World, Bounds)> {
     vec![
         ("rival candidates", rivals(trap).0, rivals(trap).1),
@@ -56,8 +56,8 @@ pub fn forgetful(trap: Option<Trap>) -> (World, Bounds) {
     (world, bounds)
 }
 
-/// Node 2 is swapped for a log replica, which begins behind what is chosen. A rival may win before, during and after
-/// the swap.
+/// Node 2 is swapped for a log replica that starts after the chosen prefix. A rival may win before, during or after the
+/// swap.
 pub fn swap(trap: Option<Trap>) -> (World, Bounds) {
     let bounds =
         Bounds { campaigns: [0, 1, 0, 0, 0, 0], proposals: 1, swaps: vec![(2, 3)], ..Bounds::default() };
@@ -77,7 +77,7 @@ pub fn swap_rival(trap: Option<Trap>) -> (World, Bounds) {
     (world, bounds)
 }
 
-/// A leader and a rival are asked for numbers, and do not hear each other.
+/// A leader and a rival, partitioned from each other, both reserve ids.
 pub fn numbers(trap: Option<Trap>) -> (World, Bounds) {
     let bounds = Bounds {
         campaigns: [0, 1, 0, 0, 0, 0],
@@ -89,7 +89,7 @@ pub fn numbers(trap: Option<Trap>) -> (World, Bounds) {
     (led(trap, &[]), bounds)
 }
 
-/// The only member of a group takes in two more, and may crash; one of the new ones stands for election.
+/// A sole member adds two more and may crash; one of the new members campaigns.
 pub fn growth(trap: Option<Trap>) -> (World, Bounds) {
     let bounds = Bounds {
         campaigns: [1, 1, 0, 0, 0, 0],
@@ -102,14 +102,14 @@ pub fn growth(trap: Option<Trap>) -> (World, Bounds) {
     (single(trap), bounds)
 }
 
-/// A group of one that is led, and two that may join it.
+/// A single-member group with a leader, and two potential joiners.
 fn single(trap: Option<Trap>) -> World {
     let mut world = founded(trap, 1, &[MemberKind::Storage; 2]);
     script(&mut world, &[Move::Campaign { node: 0 }]);
     world
 }
 
-/// A leader is told to end the log; a rival may win before, during and after that.
+/// A leader seals the log; a rival may win before, during or after that.
 pub fn ending(trap: Option<Trap>) -> (World, Bounds) {
     let bounds =
         Bounds { campaigns: [0, 1, 0, 0, 0, 0], waits: 1, proposals: 1, ends: 1, ..Bounds::default() };
@@ -162,8 +162,7 @@ fn exchange_all(world: &mut World) {
     }
 }
 
-/// Completes all writes and delivers all messages between nodes that are not cut off; the other messages
-/// stay under way.
+/// Completes all writes and delivers all messages between connected nodes; the rest stay in flight.
 fn deliver_reachable(world: &mut World) {
     loop {
         let write = (0..world.nodes.len()).map(|node| Move::Persist { node });
@@ -173,7 +172,7 @@ fn deliver_reachable(world: &mut World) {
     }
 }
 
-/// The scenario in which breadth-first search finds a mistake that random walks rarely meet.
+/// The scenario in which breadth-first search catches a mutant that random walks rarely hit.
 pub fn for_trap(trap: Trap) -> Option<(World, Bounds)> {
     Some(match trap {
         Trap::PromiseBeforeDurable | Trap::PromiseComesBackOlder => old_accept_under_way(trap),
@@ -198,7 +197,7 @@ fn make(world: &mut World, moves: &[Move]) {
     }
 }
 
-/// Delivers the messages under way to one node, and makes the result durable there.
+/// Delivers one node's in-flight messages and persists the result.
 fn deliver_to(world: &mut World, node: usize) {
     while let Some(packet) = (0..world.packets.len()).find(|&at| world.packets[at].to.0 as usize == node + 1)
     {
@@ -209,7 +208,7 @@ fn deliver_to(world: &mut World, node: usize) {
     }
 }
 
-/// The leader, node 0, has proposed a write that is still under way to node 2.
+/// The leader, node 0, has proposed a write that is still in flight to node 2.
 fn old_accept_under_way(trap: Trap) -> (World, Bounds) {
     let mut world = led(Some(trap), &[]);
     make(&mut world, &[Move::Propose { node: 0 }, Move::Persist { node: 0 }]);
@@ -222,7 +221,7 @@ fn old_accept_under_way(trap: Trap) -> (World, Bounds) {
     (world, bounds)
 }
 
-/// The leader, node 0, has proposed a write that node 2 has accepted; its answer is under way.
+/// Node 2 has accepted a write from the leader, node 0; its acknowledgement is in flight.
 fn old_accepted_under_way(trap: Trap) -> (World, Bounds) {
     let mut world = led(Some(trap), &[]);
     make(&mut world, &[Move::Propose { node: 0 }]);
@@ -255,8 +254,8 @@ fn forgotten_prepare(trap: Trap) -> (World, Bounds) {
     (world, bounds)
 }
 
-/// Node 0 leads and holds the lease. Then nobody hears from it until all support has lapsed. An answer from
-/// node 2 that renewed the lease is still under way. Node 1 stands for election.
+/// Node 0 leads and holds the lease, then is unreachable until all support lapses. A renewal from node 2 is still in
+/// flight. Node 1 campaigns.
 fn lapsed(trap: Trap, paused: bool) -> (World, Bounds) {
     let mut world = supported(Some(trap));
     make(&mut world, &[Move::Support { from: 2, to: 0 }]);
@@ -273,8 +272,7 @@ fn lapsed(trap: Trap, paused: bool) -> (World, Bounds) {
     (world, bounds)
 }
 
-/// Node 0 has entries at the end of its log that were never chosen. Node 1 leads and has trimmed its log
-/// behind a chosen entry in their place.
+/// Node 0 has a suffix that was never chosen. Node 1 leads and has trimmed its log up to a conflicting chosen entry.
 fn contradicted_tail(trap: Trap) -> (World, Bounds) {
     let mut world = led(Some(trap), &[]);
     make(&mut world, &[Move::Propose { node: 0 }, Move::Propose { node: 0 }]);
@@ -291,7 +289,7 @@ fn contradicted_tail(trap: Trap) -> (World, Bounds) {
     (world, bounds)
 }
 
-/// Both new members have learned the log, and the growth is proposed.
+/// Both learners have caught up, and the growth is proposed.
 fn growth_under_way(trap: Trap) -> (World, Bounds) {
     let mut world = single(Some(trap));
     make(&mut world, &[Move::Grow { node: 0, add: [1, 2] }]);
@@ -302,8 +300,8 @@ fn growth_under_way(trap: Trap) -> (World, Bounds) {
     (world, Bounds::default())
 }
 
-/// Node 1 lacks a write and is away. Node 0 is told to replace node 2 with a log replica, whose log begins behind that
-/// write: because node 0 has trimmed its own, or because every new log replica begins there.
+/// Node 1 is unreachable and lacks a write. Node 0 replaces node 2 with a log replica whose log starts after that
+/// write, either because node 0 has trimmed its log or because every new log replica starts there.
 pub fn late_log_replica(trap: Trap, is_trimmed: bool) -> (World, Bounds) {
     let mut world = World { leaps: !is_trimmed, ..led(Some(trap), &[MemberKind::Log]) };
     make(&mut world, &[Move::Cut { node: 1 }, Move::Propose { node: 0 }]);

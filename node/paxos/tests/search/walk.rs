@@ -92,7 +92,7 @@ const THEMES: [Theme; 7] = [
     Theme { joiners: &[MemberKind::Log], favours: &QUIET },
 ];
 
-/// A group of one that grows, and swaps members. It reserves their numbers first.
+/// A single-member group that grows and swaps members, reserving their ids first.
 const GROWING: Theme = Theme {
     joiners: &[
         MemberKind::Storage,
@@ -150,7 +150,7 @@ pub struct Plan {
     pub theme: Option<usize>,
     /// Whether the group begins with one member instead, and grows.
     pub grows: bool,
-    /// Whether leaders are told to end the log.
+    /// Whether leaders seal the log.
     pub ends: bool,
     /// See [`World::leaps`].
     pub leaps: bool,
@@ -177,7 +177,7 @@ pub fn settings(trap: Option<Trap>) -> Settings {
     }
 }
 
-/// A walk that found a breach.
+/// A walk that found a violation.
 #[derive(Debug)]
 pub struct Found {
     pub violation: Violation,
@@ -215,8 +215,8 @@ impl Walk {
         let founders = if plan.grows { 1 } else { 3 };
         let reserved = if plan.grows { 0 } else { theme.joiners.len() as u32 };
         let mut world = World::new(settings(plan.trap), founders, theme.joiners, founders + reserved);
-        // Each founder is damaged in half of the walks. A group must come back even without a whole copy. No log ends
-        // then.
+        // Each initial member is corrupt in half of the walks: a group must recover even without an intact replica.
+        // Logs are not sealed then.
         let may_be_damaged = plan.trap.is_none() && !plan.ends;
         world.damaged = if may_be_damaged { (seed / THEMES.len() as u64 % 8) as u32 * 2 } else { 0 };
         world.leaps = plan.leaps;
@@ -316,7 +316,7 @@ impl Walk {
         self.world.can(step).then_some(step)
     }
 
-    /// Reserves a number, or uses reserved ones: for growth while there is one member, then for swaps.
+    /// Reserves an id, or uses reserved ones: to grow a single-member group, otherwise to swap.
     fn change(&mut self, node: usize) -> Option<Move> {
         let members = *self.world.nodes[node].replica.configuration();
         let reserved = self.world.nodes.len().min(members.id_max.0 as usize);
@@ -333,8 +333,8 @@ impl Walk {
         })
     }
 
-    /// Repairs everything and checks that the group recovers: one member leads, holds the lease, and gets a
-    /// new entry chosen that every live member learns of. If the log has ended, they all learn of that.
+    /// Heals all faults and checks recovery: one member leads, holds the lease and commits a new entry on every live
+    /// member. If the log is sealed, they must all learn that instead.
     pub fn heal(&mut self) -> Result<(), Violation> {
         self.world.nodes.iter_mut().for_each(|node| node.cut = false);
         let mut target: Option<Slot> = None;
@@ -424,7 +424,7 @@ impl Walk {
         })
     }
 
-    /// Whether the log has ended, and every live member knows that.
+    /// Whether every live member knows that the log is sealed.
     fn all_know_the_end(&self) -> bool {
         let nodes = &self.world.nodes;
         let members = |node: &Node| *node.replica.configuration();
@@ -438,7 +438,7 @@ impl Walk {
     }
 }
 
-/// Walks one seed. A panic of a replica counts as a breach.
+/// Walks one seed. A replica panic counts as a violation.
 pub fn walk(seed: u64, plan: &Plan, heals: bool, tracing: bool) -> Result<World, Box<Found>> {
     let mut walk = Walk::new(seed, plan, tracing);
     let outcome = catch_unwind(AssertUnwindSafe(|| {

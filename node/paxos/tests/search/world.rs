@@ -1,6 +1,6 @@
-//! A small world of real replicas. Every message, every write and every tick is one action of the searcher.
+//! A small world of real replicas, in which each message, write and tick is one move.
 //!
-//! After every action the world checks its invariants; a breach is a [`Violation`].
+//! Invariants are checked after every move; a failure is a [`Violation`].
 
 use crate::changes::Numbers;
 use crate::node::{Held, NODES_MAX, Node, SUPPORT, Surroundings, Write, checksum};
@@ -12,11 +12,11 @@ use evenkeel_paxos::{
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// A breach of an invariant.
+/// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation(pub String);
 
-/// A message under way between two cores.
+/// A message in flight between two cores.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Packet {
     pub from: MemberId,
@@ -34,19 +34,19 @@ pub enum Body {
 /// One action of the searcher. Nodes and packets are identified by their index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Move {
-    /// A packet arrives. If `again` is set, it also stays under way.
+    /// A packet arrives. With `again`, a duplicate stays in flight.
     Deliver { packet: usize, again: bool },
     /// A packet is lost.
     Drop { packet: usize },
     /// The oldest write of a node is durable.
     Persist { node: usize },
-    /// A node stops and starts again; a part of its writes under way is on the device.
+    /// A node crashes and restarts; some of its in-flight writes survive.
     Crash { node: usize, records: usize, entries: usize },
-    /// An orderly stop, which records the end of the support given, and a start.
+    /// A clean shutdown, which records when granted support expires, and a restart.
     Restart { node: usize },
     /// A node loses its disk, for ever.
     Wipe { node: usize },
-    /// Time passes for everybody.
+    /// Time advances on all nodes.
     Tick,
     /// So much time passes that all support runs out.
     Wait,
@@ -62,19 +62,19 @@ pub enum Move {
     Support { from: usize, to: usize },
     /// A core asks another one for support and gets the answer at once.
     Exchange { from: usize, to: usize },
-    /// A replica is told to stand for election.
+    /// A replica starts a campaign.
     Campaign { node: usize },
     /// A write.
     Propose { node: usize },
-    /// A leader hands over.
+    /// A leadership transfer.
     Transfer { node: usize, to: usize },
-    /// A leader is told to swap members.
+    /// A leader swaps members.
     Swap { node: usize, remove: usize, add: usize },
-    /// A leader is asked for a number for a new member.
+    /// A leader reserves a member id.
     Reserve { node: usize },
-    /// The leader of a group with one member is told to take in two more.
+    /// The leader of a single-member group adds two members.
     Grow { node: usize, add: [usize; 2] },
-    /// A leader is told to end the log.
+    /// A leader seals the log.
     End { node: usize },
     /// A leader's commit message is sent to the others.
     Announce { node: usize },
@@ -90,21 +90,21 @@ pub struct World {
     pub nodes: Vec<Node>,
     pub packets: Vec<Packet>,
     pub proposals: u32,
-    /// The members with damaged content, one bit each. All members know this.
+    /// Bitmask of members with corrupt data, known to all members.
     pub damaged: u32,
     pub numbers: Numbers,
     /// The entry of each slot that some member said was chosen.
     pub chosen: BTreeMap<Slot, u128>,
-    /// The checksum of each write, with that of the entry behind which it was proposed.
+    /// Each write's checksum, mapped to that of its predecessor when proposed.
     pub parents: BTreeMap<u128, u128>,
     /// The last slot that a leader said was chosen: the writes up to it may have been acknowledged.
     pub acknowledged: Slot,
-    /// Whether a log replica that lacks something begins behind what is chosen as soon as it may, and not only if its
-    /// leader has trimmed its log.
+    /// Whether a lagging log replica skips the chosen prefix whenever allowed, rather than only when the leader has
+    /// trimmed its log.
     pub leaps: bool,
     /// Whether events are counted; a search over states does not need that.
     pub counts_events: bool,
-    /// What has happened, by name.
+    /// Event counts by name.
     pub seen: BTreeMap<&'static str, u64>,
 }
 
@@ -113,8 +113,7 @@ pub fn member(id: u32, kind: MemberKind) -> Member {
 }
 
 impl World {
-    /// A world with founders, numbered from 1, and others that may come in. The numbers up to `id_max` are reserved
-    /// from the beginning.
+    /// A world with initial members, numbered from 1, and potential joiners. Ids up to `id_max` start out reserved.
     pub fn new(settings: Settings, founders: u32, joiners: &[MemberKind], id_max: u32) -> World {
         let joiners = joiners.iter().zip(founders + 1..).map(|(&kind, id)| member(id, kind));
         let founders: Vec<Member> = (1..=founders).map(|id| member(id, MemberKind::Storage)).collect();
@@ -151,7 +150,7 @@ impl World {
         }
     }
 
-    /// Continues without the mistake; support that was given under it stays.
+    /// Disables the mutant; support granted under it remains.
     pub fn switch_off(&mut self) {
         Rc::make_mut(&mut self.settings).trap = None;
         self.nodes.iter_mut().for_each(|node| node.supports.switch_off());
@@ -344,7 +343,7 @@ impl World {
         }
     }
 
-    /// A replica that knows the time once reads a clock that has jumped back.
+    /// Makes a replica see its clock jump back for one reading.
     fn back(&mut self, at: usize) -> Result<(), Violation> {
         self.input(at, Input::Liveness)?;
         let clock = self.nodes[at].clock;

@@ -18,13 +18,13 @@ use std::{
     time::Duration,
 };
 
-/// Signs certificates.
+/// A test CA.
 pub struct Authority {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// A certificate and its key, with the authority that its owner trusts.
+/// A certificate, its key and the trusted CA.
 #[derive(Clone)]
 pub struct Identity {
     authority: String,
@@ -45,7 +45,7 @@ impl Authority {
         self.issue_until(4000, names)
     }
 
-    /// An identity whose certificate ends with the beginning of a year.
+    /// Issues a certificate that expires at the start of `year`.
     pub fn issue_until(&self, year: i32, names: &[&str]) -> Identity {
         let names: Vec<String> = names.iter().map(ToString::to_string).collect();
         let mut params = CertificateParams::new(names).unwrap();
@@ -59,7 +59,7 @@ impl Authority {
 }
 
 impl Identity {
-    /// The same identity, but trusting another authority.
+    /// The same identity, trusting another CA.
     pub fn trusting(mut self, authority: &Authority) -> Identity {
         self.authority = authority.pem.clone();
         self

@@ -1,4 +1,4 @@
-//! Whether a node keeps an archive, and where.
+//! A node's archive configuration.
 
 use evenkeel_objects::StoreSection;
 use evenkeel_process::ConfigError;
@@ -6,15 +6,14 @@ use evenkeel_process::config::fault;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
-/// Copies that do not lead wait twice as long. Together this stays below the age at which an alarm says that nothing is
-/// sent.
+/// Followers wait twice as long. The total stays below the threshold of the archive lag alarm.
 const EVERY_SECONDS: RangeInclusive<u32> = 1..=400;
-/// One part in this many of the space for the log may wait for the archive.
+/// At most 1/N of the WAL space may be retained for the archive.
 const BACKLOG_PART: u64 = 4;
-/// The least pace at which anything is read in the background.
+/// Minimum background read rate.
 const BYTES_PER_SECOND_MIN: u64 = 4096;
 
-/// Where the archive is, and how it is kept.
+/// The archive's location and settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ArchiveSection {
@@ -23,16 +22,16 @@ pub struct ArchiveSection {
     /// Its options, as `name=value`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
-    /// Whether the machine may be asked for credentials.
+    /// Whether instance credentials may be used.
     #[serde(default)]
     pub instance_credentials: bool,
-    /// From when on an archive is kept.
+    /// When archiving starts.
     #[serde(default)]
     pub when: When,
-    /// How long what was written may wait before it is sent.
+    /// Maximum delay between a write and its upload.
     #[serde(default = "every_seconds_default", alias = "interval_seconds")]
     pub every_seconds: u32,
-    /// How much of each shard's log may wait while the store is away; 0 for as much as there may be.
+    /// WAL bytes retained per shard during a store outage; 0 for the maximum.
     #[serde(default)]
     pub backlog_bytes: u64,
     /// How fast each shard reads content to compare it with the archive.
@@ -40,14 +39,14 @@ pub struct ArchiveSection {
     pub reference_bytes_per_second: u64,
 }
 
-/// When an archive is kept.
+/// When archiving starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum When {
     /// From the first start on.
     #[default]
     Always,
-    /// Once somebody has asked for point-in-time recovery or a backup.
+    /// With the first request for point-in-time recovery or a backup.
     Asked,
 }
 
@@ -60,7 +59,7 @@ fn reference_default() -> u64 {
 }
 
 impl ArchiveSection {
-    /// An archive in this store, kept as usual.
+    /// An archive in this store, with default settings.
     pub fn new(url: String) -> ArchiveSection {
         ArchiveSection {
             url,
@@ -83,7 +82,7 @@ impl ArchiveSection {
         }
     }
 
-    /// How much of the log of each shard may wait for the archive, if the log may take so much.
+    /// WAL bytes that a shard may retain for the archive, given its WAL limit.
     pub fn backlog_bytes(&self, wal_bytes_max: u64) -> u64 {
         if self.backlog_bytes == 0 { wal_bytes_max / BACKLOG_PART } else { self.backlog_bytes }
     }
@@ -94,7 +93,7 @@ impl ArchiveSection {
     /// The first value found wrong.
     pub fn check(&self, wal_bytes_max: u64) -> Result<(), ConfigError> {
         if self.when == When::Asked && !self.url.starts_with("file://") {
-            // Each node looks for an object once a second until it is there.
+            // Each node would poll for an object once per second until it exists.
             return Err(fault("archive.when", "must be \"always\" unless url names a directory"));
         }
         if !EVERY_SECONDS.contains(&self.every_seconds) {

@@ -1,11 +1,10 @@
-//! Large messages in parts, so that nobody waits behind them.
+//! Splits large messages into chunks to avoid head-of-line blocking.
 //!
-//! A message above a limit is cut, and the parts of different groups' messages take turns. Messages of one group keep
-//! their order: those that follow a large one wait behind it. The bytes of parts under way are limited; the receiver
-//! says how many it has taken. The queue is bounded, and messages that do not fit are dropped: consensus sends again
-//! whatever matters.
+//! Chunks of different groups are sent round-robin. Messages of one group stay in order, so they queue behind its large
+//! one. Chunk bytes in flight are limited, and the receiver acknowledges them. The queue is bounded and drops on
+//! overflow: consensus retransmits.
 //!
-//! This module knows nothing of sockets, and of a message only its group and its bytes.
+//! This module knows no sockets, and sees only a message's group and bytes.
 
 use super::limits::{CHUNKED_MESSAGES_MAX, CHUNKS_UNDER_WAY_BYTES_MAX, QUEUE_BYTES_MAX};
 use super::message::{ArchivedChunk, CHUNK_BYTES, Chunk};
@@ -15,10 +14,10 @@ use evenkeel_wire::cutter::FRAME_RESERVED_BYTES_MAX;
 use evenkeel_wire::{BODY_BYTES_MAX, Frame, FrameHeader, HEADER_BYTES, Kind, encode};
 use std::collections::{HashMap, VecDeque};
 
-/// Frames that wait to leave on one link.
+/// The send queue of one link.
 #[derive(Default)]
 pub struct Outgoing {
-    /// Large messages, in the order of their turns. Only the first few take turns; those behind them wait.
+    /// Large messages in round-robin order. Only the first few are active.
     larges: VecDeque<Large>,
     queued_bytes: usize,
     numbered: u64,
@@ -26,7 +25,7 @@ pub struct Outgoing {
     taken_bytes: u64,
 }
 
-/// A message being sent in parts, and what its group has said since.
+/// A message being sent in chunks, and its group's later messages.
 struct Large {
     group: PartitionId,
     number: u64,
@@ -35,29 +34,29 @@ struct Large {
     behind: VecDeque<Bytes>,
 }
 
-/// Parts that have arrived on one link.
+/// Reassembles the chunks of one link.
 #[derive(Default)]
 pub struct Incoming {
     partial: HashMap<u64, BytesMut>,
     taken_bytes: u64,
-    /// How many bytes the sender was last told of.
+    /// The byte count last acknowledged.
     told_bytes: u64,
 }
 
-/// A part that does not follow the one before it.
+/// An out-of-order chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("chunk of message {message} at offset {offset} of {body_bytes} bytes is out of order")]
 pub struct Misplaced {
     /// Which message.
     pub message: u64,
-    /// Where the part claims to begin.
+    /// The chunk's claimed offset.
     pub offset: u32,
     /// How long the message claims to be.
     pub body_bytes: u32,
 }
 
 impl Outgoing {
-    /// Takes a group's frame; yields it if it can leave at once.
+    /// Submits a group's frame. Returns it if it can be sent immediately.
     pub fn offer(&mut self, group: PartitionId, frame: Bytes) -> Option<Bytes> {
         let large = self.larges.iter_mut().find(|large| large.group == group);
         if large.is_none() && frame.len() <= HEADER_BYTES + CHUNK_BYTES {
@@ -80,7 +79,7 @@ impl Outgoing {
         self.larges.push_back(Large { group, number: self.numbered, body, offset: 0, behind });
     }
 
-    /// The frame that leaves next, if one may.
+    /// The next frame to send, if flow control allows.
     pub fn next(&mut self) -> Option<Bytes> {
         let large = self.larges.front_mut()?;
         if large.offset == large.body.len() {
@@ -131,17 +130,17 @@ impl Outgoing {
         Some(frame)
     }
 
-    /// The receiver has taken this many bytes of parts since the link began.
+    /// Records the receiver's cumulative acknowledgement of chunk bytes.
     pub fn taken(&mut self, bytes: u64) {
         self.taken_bytes = self.taken_bytes.max(bytes.min(self.sent_bytes));
     }
 }
 
 impl Incoming {
-    /// Takes a part; yields the message as a frame if it is complete.
+    /// Adds a chunk. Returns the message as a frame once it is complete.
     ///
     /// # Errors
-    /// If the sender does not cut messages as it should; the link must then be closed.
+    /// If the sender violates the chunking protocol; the link must then be closed.
     pub fn push(&mut self, chunk: &ArchivedChunk<'_>) -> Result<Option<Frame>, Misplaced> {
         let (message, offset) = (u64::from(chunk.message), u32::from(chunk.offset));
         let body_bytes = u32::from(chunk.body_bytes);
@@ -162,13 +161,13 @@ impl Incoming {
             return Ok(None);
         }
         let body = self.partial.remove(&message).unwrap_or_default().freeze();
-        // Each part came in a frame with a valid checksum, so the whole needs none.
+        // Each chunk's frame was checksummed, so the reassembled one needs no checksum.
         let header =
             FrameHeader { kind: Kind::Group as u16, request_id: 0, timeout_us: 0, body_bytes, checksum: 0 };
         Ok(Some(Frame { header, body }))
     }
 
-    /// How many bytes of parts were taken, if it is time to tell the sender.
+    /// The cumulative chunk bytes received, if an acknowledgement is due.
     pub fn untold(&mut self) -> Option<u64> {
         if self.taken_bytes - self.told_bytes < CHUNKS_UNDER_WAY_BYTES_MAX / 4 {
             return None;

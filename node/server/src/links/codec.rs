@@ -1,8 +1,8 @@
-//! Messages between cores as bytes, and back.
+//! Encodes and decodes messages between cores.
 //!
-//! The checksum and the structure of a message have been checked before it gets here. This module checks its meaning:
-//! whether its members can form a group, whether its operations belong to its entries, whether keys and images have
-//! allowed sizes. The partition checks whether entries are the ones that were chosen.
+//! Checksum and structure are verified earlier. This module validates semantics: that members can form a group,
+//! operations match their entries, and keys and images have legal sizes. The partition checks that entries are the
+//! chosen ones.
 
 use super::{inspection, message as wire};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use std::rc::Rc;
 /// Why a message of another core is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The bytes are not the message.
+    /// The message is malformed.
     #[error(transparent)]
     Decode(#[from] evenkeel_wire::DecodeError),
     /// Members that cannot form a group.
@@ -35,10 +35,10 @@ pub enum CodecError {
         /// How many the entries announce.
         expected: u64,
     },
-    /// A note of a form that this program does not know.
+    /// Entry metadata in an unknown format.
     #[error("a message contains an entry with metadata flags {0:#04x}, which require a newer version")]
     Note(u8),
-    /// A key or an image that no write can have made.
+    /// A key or image of illegal size.
     #[error("a message contains a key or item of invalid size")]
     Size,
     /// A kind that no link carries.
@@ -46,7 +46,7 @@ pub enum CodecError {
     Kind(u16),
 }
 
-/// The frame of what one member says to another.
+/// Encodes a message between group members.
 pub fn encode_group(message: &GroupMessage) -> Bytes {
     let head = head(message);
     match &message.body {
@@ -80,8 +80,8 @@ pub fn encode_group(message: &GroupMessage) -> Bytes {
     }
 }
 
-/// The frame of support, with as many announcements of groups as fit into `bytes_max`; the rest are yielded as messages
-/// of their own.
+/// Encodes a support heartbeat with as many group announcements as fit in `bytes_max`. Returns the rest as separate
+/// messages.
 pub fn encode_support(
     support: &Support,
     chosen: Vec<GroupMessage>,
@@ -102,7 +102,7 @@ pub fn encode_support(
     (encode(&message, 0, 0), others)
 }
 
-/// The frame of a message about logs.
+/// Encodes a WAL position message.
 pub fn encode_log_word(word: LogWord) -> Bytes {
     let end = |LogEnd { run, frame }| wire::LogEnd { run, frame };
     let word = match word {
@@ -124,7 +124,7 @@ fn read_log_word(word: &wire::ArchivedLogWord) -> LogWord {
     }
 }
 
-/// Bytes of a frame of support without announcements of groups.
+/// Size of a support frame without group announcements.
 const SUPPORT_BYTES: usize = evenkeel_wire::HEADER_BYTES + size_of::<wire::ArchivedCoreSupport>();
 
 /// The message in a frame.
@@ -173,7 +173,7 @@ fn operation(operation: &Operation) -> wire::Operation<'_> {
     }
 }
 
-/// A value of consensus, as it was archived.
+/// Deserializes a consensus value.
 fn native<T>(archived: &impl Deserialize<T, HighDeserializer<rancor::Panic>>) -> T {
     let Ok(value) = rkyv::deserialize::<T, rancor::Panic>(archived);
     value

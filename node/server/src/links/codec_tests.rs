@@ -1,4 +1,4 @@
-//! Messages between cores come back from their bytes as they were, and no bytes stop the reader.
+//! Messages between cores round-trip, and no input crashes the decoder.
 
 use super::codec::*;
 use super::message as wire;
@@ -171,7 +171,7 @@ fn a_put_takes_few_allocations_from_core_to_core() {
     let outline = accept(3, Vec::new(), 9);
     let mut repeats = Repeats::default();
     let mut taken = [0; 3];
-    // The first time, memory is taken that serves again.
+    // The first round allocates reusable buffers.
     for _ in 0..2 {
         let begun = allocations();
         let frame = repeats.encode(&first);
@@ -184,8 +184,8 @@ fn a_put_takes_few_allocations_from_core_to_core() {
         taken = [encoded - begun, repeated - encoded, allocations() - opened];
         assert!(again.is_some() && read.is_ok());
     }
-    // For the first follower two lists, the frame, and a count of who holds it; for the second one its frame. What is
-    // read is a list of entries, the key and the item.
+    // First follower: two lists, the frame and its reference count. Second follower: its frame. Decoding: the entry
+    // list, the key and the item.
     let most = [4, 1, 3];
     assert!(taken.iter().zip(most).all(|(taken, most)| *taken <= most), "{taken:?}, at most {most:?}");
 }

@@ -1,4 +1,4 @@
-//! What members say of the state of their content and logs, as it stands on the wire.
+//! Wire format of the members' reports on their content and logs.
 
 use evenkeel_host::BLOCK_BYTES;
 use evenkeel_model::Slot;
@@ -9,27 +9,27 @@ use evenkeel_wire::BODY_BYTES_MAX;
 use rkyv::{Archive, Serialize};
 use std::rc::Rc;
 
-/// The state of a member's content or log, or a question about it.
+/// A report or query about a member's content or log.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub enum Finding {
     /// The sender's content is damaged.
     Damaged,
-    /// The receiver's content differs from that of most members.
+    /// The receiver's content differs from the majority's.
     Differs,
-    /// Asks the receiver what it held at its last mark.
+    /// Requests the receiver's state at its last consistency point.
     MarkWanted {
-        /// Whether the receiver should keep the trees of its next marks.
+        /// Whether the receiver should pin the trees of its next consistency points.
         keep: bool,
     },
-    /// What the sender held at its last mark.
+    /// The sender's state at its last consistency point.
     Marked {
-        /// The mark.
+        /// The consistency point.
         slot: Slot,
-        /// The sum of the content there.
+        /// The content hash there.
         content_hash: u128,
         /// The root of its tree, if that is kept and not empty.
         root: Option<TreeRoot>,
-        /// Up to this slot no other mark can become its last one.
+        /// No other consistency point up to this slot can become its last one.
         passed: Slot,
     },
     /// Asks for a page of a tree that the receiver keeps.
@@ -39,13 +39,13 @@ pub enum Finding {
         /// Whether it is a leaf.
         is_leaf: bool,
     },
-    /// Such a page, as it stands on the disk.
+    /// Such a page, in its on-disk form.
     Page(Vec<u8>),
-    /// Two members with trees hold the log durably up to here.
+    /// Two full replicas hold the log durably up to this slot.
     Held(Slot),
-    /// The sender, a log replica, holds much that it may not let go of yet.
+    /// The sender, a log replica, has a large backlog that it may not truncate yet.
     Crowded {
-        /// It has let go of everything up to here.
+        /// It has truncated up to this slot.
         behind: Slot,
         /// How many bytes it holds.
         bytes: u64,
@@ -80,10 +80,10 @@ pub struct TreeRoot {
     pub content_hash: u128,
 }
 
-/// A finding to be sent.
+/// Converts a message body to a finding.
 ///
 /// # Panics
-/// If it is none.
+/// If the body is of another kind.
 pub fn finding(body: &Body) -> Finding {
     match body {
         Body::Damaged => Finding::Damaged,
@@ -107,7 +107,7 @@ pub fn finding(body: &Body) -> Finding {
     }
 }
 
-/// A finding that has arrived; nothing if no member can have sent it.
+/// Decodes a finding; `None` if it is invalid.
 pub fn read(finding: &ArchivedFinding) -> Option<Body> {
     Some(match finding {
         ArchivedFinding::Damaged => Body::Damaged,

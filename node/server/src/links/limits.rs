@@ -4,29 +4,29 @@ use super::message::CHUNK_BYTES;
 use evenkeel_wire::BODY_BYTES_MAX;
 use std::time::Duration;
 
-/// Large messages of one link that are being sent in parts at the same time.
+/// Large messages chunked concurrently per link.
 pub const CHUNKED_MESSAGES_MAX: usize = 8;
-/// Most bytes of parts that the receiver has not confirmed yet; a message behind them waits for no more than this.
+/// Maximum unacknowledged chunk bytes. This bounds what a later message waits behind.
 pub const CHUNKS_UNDER_WAY_BYTES_MAX: u64 = 256 * 1024;
-/// Most bytes of large messages, and of those behind them, that wait for one link; further ones are dropped.
+/// Maximum queued bytes per link, of large messages and those behind them. Further messages are dropped.
 pub const QUEUE_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
 /// Bytes that wait on a lane of a link, beyond which messages are dropped.
 pub const LANE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Largest frame with entries that a core keeps for the next member that is sent them.
+/// Largest entry frame cached for the next follower.
 pub const REPEATED_BYTES_MAX: usize = 256 * 1024;
-/// Pause before a link that could not be made is tried again; it doubles with each failure.
+/// Initial reconnect backoff. It doubles with each failure.
 pub const RECONNECT_FIRST: Duration = Duration::from_millis(20);
-/// Longest such pause; half of it is jitter.
+/// Maximum backoff; half of it is jitter.
 pub const RECONNECT_MAX: Duration = Duration::from_secs(1);
-/// How long making a link may take.
+/// Timeout for establishing a link.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a core waits to be joined before it joins the other one itself.
+/// How long a core waits for its peer to connect before connecting itself.
 pub const JOIN_PATIENCE: Duration = Duration::from_secs(2);
-/// Silence after which a link is closed and made anew; support comes several times a second.
+/// Heartbeat timeout after which a link reconnects. Support arrives several times per second.
 pub const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// Pause between two links that are made anew, so that a group hardly ever misses two of its members at once.
+/// Delay between reconnecting links, so that a group rarely loses two members at once.
 pub const RENEW_PAUSE: Duration = Duration::from_millis(100);
-/// Priority of the lane for copies of content; that of other lanes is 0.
+/// Priority of the snapshot transfer lane; other lanes have 0.
 pub const BULK_PRIORITY: i32 = -1;
 
 // By then the core that should join has tried more than once.

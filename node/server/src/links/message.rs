@@ -1,9 +1,9 @@
-//! Messages between the cores of nodes about the groups they share, in their wire format.
+//! Wire format of the replication messages between cores.
 //!
-//! Except for [`Join`], these are not requests and get no answers. Each may be lost, repeated and overtaken, and
-//! consensus allows for that. A message larger than [`CHUNK_BYTES`] goes in [`Chunk`]s, so that it does not hold up
-//! those of other groups. Values of consensus stand in them as they are in memory: a change of those is a change of
-//! these bytes, and raises the version of [`LINKS`](evenkeel_wire::frame::LINKS).
+//! Except for [`Join`], they are one-way. Each may be lost, duplicated or reordered, which consensus tolerates. A
+//! message larger than [`CHUNK_BYTES`] is sent in [`Chunk`]s, so that it does not block other groups. Consensus types
+//! are serialized directly: changing them changes the format and requires a new version of
+//! [`LINKS`](evenkeel_wire::frame::LINKS).
 
 use super::inspection::Finding;
 use evenkeel_model::{Ballot, Generation, PartitionId, Place, ShardId, Slot, Timestamp};
@@ -12,35 +12,35 @@ use evenkeel_wire::message::{Members, NodeAddress};
 use rkyv::with::{InlineAsBox, Map};
 use rkyv::{Archive, Serialize};
 
-/// Bodies above this go in chunks of this size. It takes what a busy group has to say at a time, some fifty items of a
-/// kilobyte: a chunk is copied and summed up once more on each side.
+/// Larger bodies are sent in chunks of this size. It fits a busy group's batch, about fifty 1 KB items, because
+/// chunking costs an extra copy and checksum on each side.
 pub const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Opens a link between two cores and says who the sender is; follows the greeting of a connection.
+/// Opens a link between two cores and identifies the sender. Follows the connection handshake.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Join {
-    /// The node that the sender is, and where it listens.
+    /// The sender's node and address.
     pub node: NodeAddress,
     /// The sender's shard.
     pub shard: ShardId,
-    /// The core that the sender wants.
+    /// The target shard.
     pub wanted: Place,
-    /// The lowest version of log entries that the sender can take.
+    /// The lowest log entry version that the sender reads.
     pub log_version_min: u16,
-    /// The version in which the sender's log is written.
+    /// The sender's WAL format version.
     pub log_version: u16,
 }
 
-/// The answer to [`Join`]: the link carries messages from now on, in both directions.
+/// The response to [`Join`]: the link carries messages from now on, in both directions.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Joined {
     /// The node that answers, and where it listens.
     pub node: NodeAddress,
-    /// The version of log entries on which the two have settled.
+    /// The negotiated log entry version.
     pub log_version: u16,
 }
 
-/// Support between two cores, once a period; in a datagram.
+/// The periodic support heartbeat between two cores, sent as a datagram.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct CoreSupport {
     /// The support.
@@ -52,7 +52,7 @@ pub struct CoreSupport {
 /// What one group has chosen.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct GroupChosen {
-    /// The group, its life, its sender and its receiver.
+    /// The group, its generation, the sender and the receiver.
     pub group: GroupHead,
     /// The last chosen entry.
     pub chosen: Anchor,
@@ -63,7 +63,7 @@ pub struct GroupChosen {
 pub struct GroupHead {
     /// The partition.
     pub partition: PartitionId,
-    /// Its life.
+    /// Its generation.
     pub generation: Generation,
     /// The member that sends.
     pub from: MemberId,
@@ -76,11 +76,11 @@ pub struct GroupHead {
 pub struct Group<'a> {
     /// Group, sender and receiver.
     pub head: GroupHead,
-    /// What.
+    /// The payload.
     pub body: GroupBody<'a>,
 }
 
-/// What one member says to another.
+/// The payload of a group message.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub enum GroupBody<'a> {
     /// Consensus.
@@ -91,12 +91,12 @@ pub enum GroupBody<'a> {
     Piece(Piece<'a>),
 }
 
-/// A message of consensus and what goes with it.
+/// A consensus message and its attachments.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Agreement<'a> {
     /// The message.
     pub message: Message,
-    /// The entries that a promise speaks of, without payload.
+    /// The entries that a promise reports, without payload.
     #[rkyv(with = InlineAsBox)]
     pub votes: &'a [Vote],
     /// The entries to be appended.
@@ -109,56 +109,56 @@ pub struct Agreement<'a> {
     pub members: Option<Members>,
 }
 
-/// What one member tells another about the state of their content.
+/// A message between members about the state of their content.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Inspection {
     /// Group, sender and receiver.
     pub head: GroupHead,
-    /// What.
+    /// The payload.
     pub finding: Finding,
 }
 
-/// What one core says to another about their logs.
+/// A message between cores about their WAL positions.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub enum LogWord {
-    /// Asks what the receiver knows of the sender's log, which is in this run.
+    /// Asks what the receiver knows of the sender's WAL, which has this run id.
     Question(u64),
-    /// All that the sender knows of the receiver's log, which asked in this run.
+    /// The request's run id, and the receiver's WAL position as the sender knows it.
     Answer(u64, Option<LogEnd>),
-    /// How far the sender's log has come.
+    /// The sender's WAL position.
     Report(LogEnd),
 }
 
-/// How far a log has come.
+/// A WAL position.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct LogEnd {
-    /// Drawn at random by each start.
+    /// A random id chosen at each start.
     pub run: u64,
     /// The last durable frame.
     pub frame: u64,
 }
 
-/// The note of an entry is the state from here on.
+/// Flag: the entry metadata is the state from this entry on.
 pub const LASTING: u8 = 1;
-/// The note of an entry begins with its kind and version.
+/// Flag: the entry metadata starts with its kind and version.
 pub const HAS_KIND: u8 = 2;
 
-/// An entry of a partition's log, its operations aside.
+/// A log entry without its operations.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Entry<'a> {
     /// Its slot.
     pub slot: Slot,
     /// The ballot it was accepted under.
     pub ballot: Ballot,
-    /// When it was made.
+    /// Its timestamp.
     pub timestamp: Timestamp,
     /// Up to where the log was known to be chosen.
     pub chosen: Slot,
     /// How many operations it has.
     pub operations: u32,
-    /// What the note is: [`LASTING`] and [`HAS_KIND`].
+    /// Entry metadata flags: [`LASTING`] and [`HAS_KIND`].
     pub note_flags: u8,
-    /// What it carries besides its operations.
+    /// The entry metadata.
     #[rkyv(with = InlineAsBox)]
     pub note: &'a [u8],
 }
@@ -169,7 +169,7 @@ pub struct Operation<'a> {
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
-    /// The stored item; nothing if it is deleted.
+    /// The stored item; `None` for a delete.
     #[rkyv(with = Map<InlineAsBox>)]
     pub image: Option<&'a [u8]>,
 }
@@ -177,7 +177,7 @@ pub struct Operation<'a> {
 /// Asks for a piece of a snapshot.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct PieceWanted<'a> {
-    /// The last slot of the snapshot it belongs to; nothing for a new snapshot.
+    /// The snapshot's last slot; `None` to start a new snapshot.
     pub base: Option<Slot>,
     /// The number of the piece, from 0.
     pub number: u64,
@@ -195,16 +195,16 @@ pub struct Piece<'a> {
     pub number: u64,
     /// Items, as puts, in key order.
     pub items: Vec<Operation<'a>>,
-    /// With the last piece, what else the partition knows as of the base.
+    /// In the last piece, the partition's other state as of the snapshot.
     pub last: Option<PieceEnd<'a>>,
 }
 
-/// What ends a snapshot.
+/// A snapshot's trailer.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct PieceEnd<'a> {
-    /// The greatest timestamp of an entry up to the base.
+    /// The greatest entry timestamp in the snapshot.
     pub timestamp: Timestamp,
-    /// Members, outcomes, settings and duties, as they are written down.
+    /// Encoded members, write outcomes, settings and table features.
     #[rkyv(with = InlineAsBox)]
     pub state: &'a [u8],
 }
@@ -223,14 +223,14 @@ pub struct Chunk<'a> {
     pub part: &'a [u8],
 }
 
-/// Tells the sender of chunks how many bytes of them have been taken since the link began.
+/// A cumulative acknowledgement of chunks.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct ChunksTaken {
-    /// That many.
+    /// Chunk bytes received since the link was established.
     pub bytes: u64,
 }
 
-/// The sender has no time to spare.
+/// The sender has no CPU headroom.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct NoRoom {}
 

@@ -1,16 +1,15 @@
-//! Links between the cores that share groups: one connection a pair, for all groups.
+//! Replication links: one connection per pair of cores, shared by all their groups.
 //!
-//! - The core with the lesser place opens the connection, and retries with growing pauses as long as there is something
-//!   to send. The other one waits for it, but not for ever: if it has moved, only it knows its new address, so it opens
-//!   the connection itself. The shards that hold the catalogue know the address of every node.
-//! - Support goes in datagrams, so it waits behind nothing. Messages of groups go on one lane; large ones are cut, and
-//!   take turns (`chunks.rs`). Copies of content and old entries go on a second lane of lower priority.
-//! - Nothing is kept for a link that is down, and the queue of a link that is up is bounded: consensus sends again
-//!   whatever matters.
-//! - A core that joins must present the certificate of the node it claims to be. The two agree on a version of log
-//!   entries, the lower one of those in which their logs are written; if one of them cannot read it, they do not join.
+//! - The core with the lower shard address connects, and retries with backoff while it has messages to send. The other
+//!   connects itself after a timeout, since only it knows its new address if it has moved. The catalogue's shards know
+//!   every node's address.
+//! - Support heartbeats use datagrams, so they never queue. Group messages share one lane; large ones are chunked and
+//!   interleaved (`chunks.rs`). Snapshots and old entries use a second, lower-priority lane.
+//! - Nothing is queued while a link is down, and the queue is bounded while it is up: consensus retransmits.
+//! - A joining core must present the certificate of the node it claims to be. The two use the lower of their WAL format
+//!   versions; the join fails if either cannot read it.
 //!
-//! This module does not know what messages mean.
+//! This module does not interpret messages.
 
 mod chunks;
 mod codec;
@@ -61,28 +60,28 @@ pub struct Links {
     links: RefCell<HashMap<Place, Rc<Link>>>,
     joined: RefCell<HashMap<ConnectionId, Rc<Link>>>,
     closed: Cell<bool>,
-    /// The version in which the log of this core is written, as far as others may know.
+    /// The WAL format version that this core advertises.
     log_version: Cell<u16>,
     counts: LinkCounts,
     repeats: RefCell<Repeats>,
-    /// The cores that have no time to spare, and when they have said so.
+    /// The cores without CPU headroom, and when they reported it.
     busy: RefCell<HashMap<Place, u64>>,
 }
 
-/// What the links of a core have done since it started.
+/// Link counters since the core started.
 #[derive(Default)]
 pub struct LinkCounts {
     /// Messages handed to a connection.
     pub sent: Cell<u64>,
-    /// Messages taken in.
+    /// Messages received.
     pub received: Cell<u64>,
     /// Messages that were dropped because a link was down or full.
     pub dropped: Cell<u64>,
-    /// Links made, by either side.
+    /// Links established, by either side.
     pub made: Cell<u64>,
 }
 
-/// The way to another core.
+/// The link to one other core.
 struct Link {
     to: Place,
     up: RefCell<Option<Up>>,
@@ -91,9 +90,10 @@ struct Link {
     try_at_ns: Cell<u64>,
     /// Since when messages have been waiting while the link was down.
     wanted_since_ns: Cell<Option<u64>>,
-    /// The last logged reason why it could not be made.
+    /// The last logged connection error.
     reported: RefCell<String>,
-    /// The greatest version in which both logs are known to be, whether the link is up or not: logs never go back.
+    /// The highest format version that both WALs are known to use. It survives disconnects, because WALs never
+    /// downgrade.
     log_version: Cell<u16>,
 }
 
@@ -111,7 +111,7 @@ fn add(count: &Cell<u64>) {
     count.set(count.get() + 1);
 }
 
-/// Whether a message may wait behind all others.
+/// Whether a message uses the low-priority lane.
 fn is_bulk(body: &Body) -> bool {
     match body {
         // One without items tells a log replica where to begin.
@@ -140,7 +140,7 @@ impl Links {
         })
     }
 
-    /// What they have done so far.
+    /// The link counters.
     pub fn counts(&self) -> &LinkCounts {
         &self.counts
     }
@@ -150,14 +150,14 @@ impl Links {
         self.joined.borrow().len()
     }
 
-    /// Why a link that is still wanted could not be made, if there is one.
+    /// The connection error of a link that is still needed, if any.
     pub fn fault(&self) -> Option<String> {
         let links = self.links.borrow();
         let reasons = links.values().map(|link| link.reported.borrow());
         reasons.filter(|reason| !reason.is_empty()).map(|reason| reason.clone()).min()
     }
 
-    /// Makes no more links.
+    /// Stops establishing links.
     pub fn close(&self) {
         self.closed.set(true);
     }
@@ -167,7 +167,7 @@ impl Links {
         (Kind::CoreSupport as u16..=Kind::NoRoom as u16).contains(&kind)
     }
 
-    /// Takes a frame of a joined connection; yields its sender and the message.
+    /// Handles a frame from a joined connection. Returns its sender and message.
     pub fn receive(&self, connection: &Connection, frame: Frame) -> Option<(Place, CoreMessage)> {
         let link = self.joined.borrow().get(&connection.id()).cloned()?;
         match self.read(&link, frame) {
@@ -195,7 +195,7 @@ impl Links {
                 let chunk = decode::<Chunk>(&frame).map_err(malformed)?;
                 let whole = up.incoming.push(chunk).map_err(|error| error.to_string())?;
                 if let Some(bytes) = up.incoming.untold() {
-                    // If the lane is closed, nobody needs to know.
+                    // A closed lane needs no acknowledgement.
                     let _ = up.lane.send(encode(&ChunksTaken { bytes }, 0, 0));
                 }
                 let Some(whole) = whole else { return Ok(None) };
@@ -216,10 +216,10 @@ impl Links {
         decode_message(&frame).map(Some).map_err(text)
     }
 
-    /// Another core joins: from now on the connection carries the messages of both.
+    /// Accepts another core's join. The connection then carries messages in both directions.
     ///
     /// # Errors
-    /// Why it must not.
+    /// Why the join is rejected.
     pub fn join(&self, lane: &Lane, frame: &Frame) -> Result<Joined, Refusal> {
         let connection = lane.connection();
         let mismatch = |message: String| Refusal::new(RefusalCode::Mismatch, message);
@@ -247,7 +247,7 @@ impl Links {
         self.nodes.get(self.own.node).ok_or_else(unknown)
     }
 
-    /// A connection is gone.
+    /// Handles a lost connection.
     pub fn lost(&self, connection: ConnectionId) {
         let Some(link) = self.joined.borrow_mut().remove(&connection) else { return };
         let is_present = link.up.borrow().as_ref().is_some_and(|up| up.connection.id() == connection);
@@ -298,7 +298,7 @@ impl Links {
         Ok(())
     }
 
-    /// Opens a connection, if that is this side's task and it is time to.
+    /// Connects if this side is responsible and an attempt is due.
     fn make(&self, link: &Rc<Link>) {
         let now_ns = self.core.runtime().now_ns();
         let since_ns = link.wanted_since_ns.get().unwrap_or(now_ns);
@@ -341,7 +341,7 @@ impl Links {
         self.install(link, lane, log_version)
     }
 
-    /// Opens a connection and joins over it. Also yields the version of log entries that both cores read.
+    /// Connects and joins. Also returns the negotiated log entry version.
     async fn open_and_join(&self, to: Place) -> Result<(Lane, u16), String> {
         let opened = self.peers.open(to).await;
         if matches!(opened, Err(CallError::Unknown { .. })) {
@@ -369,7 +369,7 @@ impl Links {
         }
         let joined = decode::<Joined>(&frame).map_err(|error| error.to_string())?;
         if self.log_version.get() != join.log_version {
-            // The other core would never hear of it.
+            // The peer would never learn the new version.
             return Err("this core switched to a newer log format during the handshake".to_owned());
         }
         let named = u16::from(joined.log_version);
@@ -381,7 +381,7 @@ impl Links {
         Ok(log_version)
     }
 
-    /// Whether the log of a core is known to be in this version, or in a later one.
+    /// Whether a core's WAL is known to use at least this version.
     fn reads(&self, to: Place, log_version: u16) -> bool {
         self.links.borrow().get(&to).is_some_and(|link| link.log_version.get() >= log_version)
     }
@@ -389,7 +389,7 @@ impl Links {
     fn send_support(&self, up: &mut Up, support: &evenkeel_paxos::Support, chosen: Vec<GroupMessage>) {
         let room = up.connection.datagram_bytes_max().unwrap_or(0);
         let (frame, rest) = encode_support(support, chosen, room);
-        // If the connection is closed, it is made again.
+        // A closed connection is re-established.
         let _ = match frame.len() <= room {
             true => up.connection.send_datagram(frame),
             false => up.lane.send(frame),
@@ -402,7 +402,7 @@ impl Links {
         self.send_frame(up, message, || self.repeats.borrow_mut().encode(message));
     }
 
-    /// Sends the frame of a group's message, unless too much waits already.
+    /// Sends a group message's frame, unless the queue is full.
     fn send_frame(&self, up: &mut Up, message: &GroupMessage, frame: impl FnOnce() -> Bytes) {
         let lane = if is_bulk(&message.body) { &up.bulk } else { &up.lane };
         if lane.outgoing_bytes() > LANE_BYTES_MAX {
@@ -422,7 +422,7 @@ impl Links {
 }
 
 impl Up {
-    /// Hands the lane as many parts of large messages as may leave now.
+    /// Sends as many chunks as flow control allows.
     fn pump(&mut self) {
         while let Some(frame) = self.outgoing.next() {
             let _ = self.lane.send(frame);
@@ -436,7 +436,7 @@ impl Outbox for Links {
     }
 
     fn reads_duties(&self, to: Place) -> bool {
-        // All cores of a node run one program. This one may never have spoken with the core that is meant.
+        // All cores of a node run the same binary, and this core may never have linked to the target core.
         let links = self.links.borrow();
         links.values().any(|link| link.to.node == to.node && link.log_version.get() >= DUTIES_FROM)
     }
@@ -460,14 +460,14 @@ impl Outbox for Links {
         };
         let silent_ns = self.core.runtime().now_ns().saturating_sub(up.heard_ns);
         if silent_ns > SILENCE_MAX.as_nanos() as u64 && !matches!(message, CoreMessage::Group(_)) {
-            // A fresh connection gets through at once, while this one would still wait for answers.
+            // A new connection gets through at once, while this one would still wait for acknowledgements.
             up.connection.close(CloseCode::Unwanted, "heartbeat timeout");
         }
         match message {
             CoreMessage::Group(message) => self.send_group(up, &message),
             CoreMessage::Log(word) => {
                 add(&self.counts.sent);
-                // If the lane is closed, it is said again over the next link.
+                // If the lane is closed, the message is resent over the next link.
                 let _ = up.lane.send(encode_log_word(word));
             }
             CoreMessage::Support { support, chosen } => self.send_support(up, &support, chosen),
@@ -475,7 +475,7 @@ impl Outbox for Links {
     }
 }
 
-/// The pause after this many failures in a row: it doubles up to a limit, and half of it is jitter.
+/// Capped exponential backoff after this many consecutive failures; half of it is jitter.
 fn pause(failures: u32, random: u64) -> Duration {
     let doubled = RECONNECT_FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16));
     let half_us = doubled.min(RECONNECT_MAX).as_micros() as u64 / 2;

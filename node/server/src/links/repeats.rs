@@ -1,8 +1,8 @@
-//! Entries that both followers of a group are sent are encoded once: the second one gets a copy of the first one's frame,
-//! in which only its own number differs.
+//! Encodes entries once for both followers: the second gets a copy of the first's frame with only the receiver id
+//! changed.
 //!
-//! What such a message says is known by the entry that it begins behind and by the chained checksum of its last one. So
-//! it is recognised before anybody has put its entries together again.
+//! The preceding entry and the last entry's chained checksum identify such a message, so a repeat is recognised before
+//! its entries are assembled again.
 
 use super::codec::encode_group;
 use super::limits::REPEATED_BYTES_MAX;
@@ -14,15 +14,15 @@ use evenkeel_paxos::{MemberId, Message};
 use evenkeel_wire::{Kind, frame};
 use std::mem::offset_of;
 
-/// Where the receiver's number stands, counted from the end of a frame: there is the root of its archive.
+/// Offset of the receiver id from the end of a frame, where the rkyv root is.
 const RECEIVER_FROM_END: usize =
     size_of::<ArchivedGroup<'static>>() - offset_of!(ArchivedGroup<'static>, head.to);
 
-/// The last frame with entries, and what it says.
+/// The last frame with entries, and its cache key.
 #[derive(Default)]
 pub struct Repeats(Option<(Said, Bytes)>);
 
-/// What a message with entries says, whoever it is for.
+/// Identifies a message with entries, regardless of receiver.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Said {
     partition: PartitionId,
@@ -41,7 +41,7 @@ impl Said {
 }
 
 impl Repeats {
-    /// The frame of a message. If it has entries, it is kept for the next member that is sent them.
+    /// Encodes a message. A frame with entries is cached for the next follower.
     pub fn encode(&mut self, message: &GroupMessage) -> Bytes {
         let frame = encode_group(message);
         let has_entries = matches!(&message.body, Body::Consensus { entries, .. } if !entries.is_empty());
@@ -51,7 +51,7 @@ impl Repeats {
         frame
     }
 
-    /// The frame of a message without its entries, if those were sent last.
+    /// The full frame for a message given without its entries, if they are cached.
     pub fn find(&self, outline: &GroupMessage) -> Option<Bytes> {
         let (said, frame) = self.0.as_ref()?;
         if Said::of(outline)? != *said {

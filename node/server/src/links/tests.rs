@@ -56,7 +56,7 @@ struct Side {
     arrived: Rc<RefCell<Vec<(Place, CoreMessage)>>>,
 }
 
-/// Answers greetings and joins as the service does.
+/// Handles handshakes and joins as the service does.
 #[derive(Clone)]
 struct Answering {
     place: Place,
@@ -150,7 +150,7 @@ fn address(node: u32, at: SocketAddr) -> NodeAddress {
     NodeAddress { id: NodeId(node), zone, host, port_base: at.port(), shards: 1 }
 }
 
-/// Where others should know a side to be.
+/// The address that peers should have for a side.
 fn host_and_port(side: &Side) -> Option<(String, u16)> {
     let at = side.endpoint.local_addr();
     Some((at.ip().to_string(), at.port()))
@@ -443,7 +443,7 @@ fn cores_that_want_another_or_write_another_log_do_not_join() {
             assert!(text.ends_with(&expected), "{text}");
         }
         two.links.write_log_in(latest);
-        // The other log is in the earliest version, in the same one, and in that of a later release.
+        // The peer's WAL uses the earliest version, the same one, or a later release's.
         for (lowest, written, common) in
             [(earliest, earliest, earliest), (earliest, latest, latest), (latest, next, latest)]
         {

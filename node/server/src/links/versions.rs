@@ -1,5 +1,4 @@
-//! The version of log entries on which two cores settle when they join: the lower one of those in which their logs are
-//! written.
+//! Log entry version negotiation: joining cores use the lower of their WAL format versions.
 
 use super::Links;
 use super::limits::RENEW_PAUSE;
@@ -9,8 +8,8 @@ use evenkeel_quic::CloseCode;
 use evenkeel_storage::{LOG_VERSION, LOG_VERSION_MIN};
 
 impl Links {
-    /// The log of this core is written in this version from now on. Others hear of it when they join again, so the links
-    /// are made anew: one after the other, for what is lost with a link is repeated.
+    /// Sets this core's WAL format version. Peers learn it on joining, so all links reconnect: one at a time, because a
+    /// link's lost messages must be retransmitted.
     pub fn write_log_in(&self, version: u16) {
         if self.log_version.replace(version) >= version || self.up_count() == 0 {
             return;
@@ -31,8 +30,8 @@ impl Links {
         });
     }
 
-    /// The version of log entries for this core and one whose program reads `lowest` and whose log is in `written`, or
-    /// what is to be done first.
+    /// The log entry version to use with a peer that reads `lowest` and writes `written`, or the upgrade step required
+    /// first.
     pub(super) fn common_version(&self, other: NodeId, lowest: u16, written: u16) -> Result<u16, String> {
         let (own, present) = (self.own.node, self.log_version.get());
         common_version(lowest, written, present).ok_or_else(|| {
@@ -51,8 +50,7 @@ impl Links {
     }
 }
 
-/// The lower one of two versions in which logs are written, if the program of the other core reads `lowest` to
-/// `written`.
+/// The lower of the two WAL versions, given that the peer reads `lowest` to `written`.
 pub(super) fn common_version(lowest: u16, written: u16, own: u16) -> Option<u16> {
     let common = written.min(own);
     (common >= lowest.max(LOG_VERSION_MIN)).then_some(common)

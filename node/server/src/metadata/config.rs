@@ -11,24 +11,24 @@ use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-/// The port on which a server listens if nothing is said.
+/// The default listen port.
 const PORT: u16 = 7100;
 
 /// The whole configuration of a metadata server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MetadataConfig {
-    /// How the log of the process is written.
+    /// The process log format.
     #[serde(default)]
     pub log: LogFormat,
     /// This server.
     #[serde(default)]
     pub metadata: MetadataSection,
-    /// The cluster that it knows.
+    /// The cluster it serves.
     pub cluster: ClusterSection,
     /// Its identity.
     pub tls: TlsSection,
-    /// Where operators may look, if anywhere. The process that runs the server serves it.
+    /// The optional admin endpoint, served by the host process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin: Option<AdminSection>,
 }
@@ -40,7 +40,7 @@ pub struct MetadataSection {
     /// Where it listens.
     #[serde(deserialize_with = "listen_address")]
     pub listen: SocketAddr,
-    /// Whether its thread is bound to a processor of its own.
+    /// Whether its thread is pinned to its own CPU.
     pub pin: bool,
 }
 
@@ -54,9 +54,9 @@ impl Default for MetadataSection {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterSection {
-    /// 32 hexadecimal digits, drawn when the cluster was formed.
+    /// 32 random hexadecimal digits, chosen at bootstrap.
     pub id: String,
-    /// Nodes that it may ask for the rest. One that answers is enough.
+    /// Seed nodes. One reachable node is enough.
     pub nodes: Vec<NodeEntry>,
 }
 
@@ -69,7 +69,7 @@ impl MetadataConfig {
         MetadataConfig::load_with(path, &Overrides::default())
     }
 
-    /// Does the same with values that count more than those of the file.
+    /// The same, with overrides applied.
     ///
     /// # Errors
     /// See [`ConfigError`].
@@ -93,12 +93,12 @@ impl MetadataConfig {
         check_nodes(&self.cluster.nodes)
     }
 
-    /// What the server is going to ask of its machine.
+    /// The server's resource requirements.
     pub fn needs(&self) -> Needs {
         Needs { processors: 1, ..Needs::of_cores(1, 0) }
     }
 
-    /// Which values of a newer file need a restart. No key counts at once.
+    /// The changed values that need a restart. No key is reloadable.
     pub(super) fn changes(&self, new: &MetadataConfig) -> Result<Changes, ConfigError> {
         Changes::between(KEYS, self, self, new)
     }
@@ -108,7 +108,7 @@ impl MetadataConfig {
         cluster_id(&self.cluster.id)
     }
 
-    /// The nodes as messages name them.
+    /// The nodes' addresses in wire form.
     pub(super) fn addresses(&self) -> Vec<NodeAddress> {
         self.cluster.nodes.iter().map(NodeAddress::from).collect()
     }

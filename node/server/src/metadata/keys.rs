@@ -3,7 +3,7 @@
 use crate::keys::NODES;
 use evenkeel_process::keys::{ADMIN, Key, LOG, Section, Takes, tls};
 
-/// All of them.
+/// All keys, by section.
 pub const KEYS: &[Section] = &[
     Section { name: "", is_list: false, text: "", keys: &[LOG] },
     Section { name: "metadata", is_list: false, text: "This server.", keys: METADATA },
@@ -50,7 +50,7 @@ mod tests {
     use crate::metadata::MetadataConfig;
     use evenkeel_process::keys::check;
 
-    /// A file with nothing that may be left out.
+    /// A minimal file.
     const LEAST: &str = r#"
         tls = { ca = "ca.pem", certificate = "metadata.pem", key = "metadata.key" }
         [cluster]

@@ -1,4 +1,4 @@
-//! What runs on the core of a metadata server: an endpoint, a map of all partitions that is kept true, and its answers.
+//! A metadata server's core: runs the endpoint, keeps the partition map current and serves look-ups.
 
 use super::MetadataConfig;
 use crate::health::MapHealth;
@@ -20,32 +20,32 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How often the server reports how it is.
+/// Interval between health and metrics updates.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// Pause between looks whether everything is known.
+/// Polling interval until the map is complete.
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
-/// After this time, and then each time that it has passed again, the server says what it waits for.
+/// Interval at which a starting server logs what it is waiting for.
 const REMINDER: Duration = Duration::from_secs(10);
 
-/// Everything that the server's thread is given.
+/// The inputs of the server's thread.
 pub struct Plan {
     /// Its configuration.
     pub config: MetadataConfig,
-    /// Its certificates, as they are now.
+    /// Its current certificates.
     pub identity: watch::Receiver<Identity>,
-    /// Drawn when it started.
+    /// A random id chosen at startup.
     pub incarnation: u64,
-    /// Where it says whether it knows everything.
+    /// Where it reports whether its map is complete.
     pub map: Arc<MapHealth>,
-    /// Where it shows that it moves on.
+    /// Its liveness heartbeat.
     pub pulse: Arc<Pulse>,
-    /// Turns true when it shall stop.
+    /// The shutdown signal.
     pub stop: watch::Receiver<bool>,
 }
 
 type Server = MetadataService<GlommioRuntime>;
 
-/// Runs a metadata server on this core until it is told to stop; `ready` is called when it knows everything.
+/// Runs a metadata server on this core until shutdown. Calls `ready` once the map is complete.
 ///
 /// # Errors
 /// [`ShardError::Bind`].
@@ -105,7 +105,7 @@ async fn report(core: &Core, server: &Server, plan: &Plan, endpoint: &Endpoint, 
     }
 }
 
-/// Waits until it is time to report again. While the server starts, it has more to report once everything is known.
+/// Waits for the next report, or during startup until the map is complete.
 async fn pause(core: &Core, server: &Server, is_starting: bool) {
     if !is_starting {
         return core.sleep(REPORT_EVERY).await;

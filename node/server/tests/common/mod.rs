@@ -1,4 +1,4 @@
-//! A cluster of one node in this process, and whoever asks it over QUIC on loopback.
+//! An in-process single-node cluster, and a QUIC client on loopback.
 
 use bytes::Bytes;
 use evenkeel_driver::{Core, CoreConfig, Placement, run_core};
@@ -26,7 +26,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
-/// Far more than anything takes here.
+/// A generous timeout.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Files of a cluster.
@@ -38,7 +38,7 @@ pub struct Cluster {
     pub port: u16,
 }
 
-/// A port that nobody uses at the moment.
+/// A currently free port.
 pub fn free_port() -> u16 {
     UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port()
 }
@@ -63,7 +63,7 @@ pub async fn find(asker: &Asker, lane: &Lane, table: &str, is_sure: bool) -> Opt
 }
 
 impl Cluster {
-    /// Makes its authority.
+    /// Creates the cluster's CA.
     pub fn new() -> Cluster {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -96,7 +96,7 @@ impl Cluster {
         write("toml", &format!("{tls}\n{text}"))
     }
 
-    /// What files say of the cluster.
+    /// The cluster part of a configuration file.
     pub fn described(&self) -> String {
         format!(
             "[cluster]\nid = \"0123456789abcdef0123456789abcdef\"\n\
@@ -122,7 +122,7 @@ impl Cluster {
         evenkeel_node::start(self.node(further), &AtomicBool::new(false)).unwrap()
     }
 
-    /// Asks as a client of the cluster does.
+    /// Runs requests with a client certificate.
     pub fn ask<T: Send + 'static, Asking: Future<Output = T> + 'static>(
         &self,
         ask: impl FnOnce(Asker) -> Asking + Send + 'static,
@@ -130,7 +130,7 @@ impl Cluster {
         self.ask_as(Role::Client, ask)
     }
 
-    /// Asks with a certificate of this role.
+    /// Runs requests with a certificate of this role.
     pub fn ask_as<T: Send + 'static, Asking: Future<Output = T> + 'static>(
         &self,
         role: Role,
@@ -157,7 +157,7 @@ impl Cluster {
     }
 }
 
-/// Those who wait for answers.
+/// Pending requests, by id.
 #[derive(Clone, Default)]
 struct Answers(Rc<RefCell<HashMap<u64, oneshot::Sender<Frame>>>>);
 
@@ -176,7 +176,7 @@ impl Handler for Answers {
     }
 }
 
-/// A client that knows nothing of the cluster but what it asks for.
+/// A minimal client without routing state.
 pub struct Asker {
     core: Core,
     endpoint: Endpoint,
@@ -185,7 +185,7 @@ pub struct Asker {
 }
 
 impl Asker {
-    /// Connects to whoever proves this name on a port, and is greeted.
+    /// Connects to a port, verifies this server name and performs the handshake.
     pub async fn open(&self, port: u16, name: &str) -> (Lane, Frame) {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let lane = self.endpoint.connect(address, name).await.unwrap().open_lane().unwrap();
@@ -196,12 +196,12 @@ impl Asker {
         (lane, welcome)
     }
 
-    /// Asks once.
+    /// Sends one request and waits for the response.
     pub async fn ask<M: Message>(&self, lane: &Lane, message: &M) -> Frame {
         self.begin(lane, message, PATIENCE.as_micros() as u64).await.expect("the connection lasts")
     }
 
-    /// Asks, and names the time left for that; the answer comes later.
+    /// Sends a request with a deadline, without waiting.
     pub fn begin<M: Message>(&self, lane: &Lane, message: &M, left_us: u64) -> oneshot::Receiver<Frame> {
         let id = self.next.replace(self.next.get() + 1);
         let (sender, answer) = oneshot::channel();
@@ -211,7 +211,7 @@ impl Asker {
         answer
     }
 
-    /// Asks again and again until the answer is as wanted.
+    /// Repeats a request until the response matches.
     pub async fn until<M: Message, T>(
         &self,
         lane: &Lane,
@@ -234,7 +234,7 @@ impl Asker {
         }
     }
 
-    /// Makes a table whose partition key is `id`.
+    /// Creates a table whose partition key is `id`.
     pub async fn make_table(&self, lane: &Lane, name: &str) {
         let partition = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
         let table = CreateTable {

@@ -1,5 +1,5 @@
-//! Requests for items are let in, and pay what they have cost. Those of nodes, and those for the catalogue, are free: no
-//! table's owner has asked for them. Routers have taken units of the table already; for native clients that is done here.
+//! Admits and charges item requests. Requests from nodes and for the catalogue are internal and free. Routers have
+//! already charged the table's throughput; for native clients that happens here.
 
 use crate::meters::{Charge, Share, Throttled};
 use crate::mistakes::TABLE_QUOTA_IGNORED;
@@ -13,14 +13,14 @@ use evenkeel_model::{PartitionId, Units};
 use evenkeel_partition::{Outcome, Partition};
 use evenkeel_wire::RefusalCode;
 
-/// What was taken for a request: of its partition's part and, for a native client, of the table's throughput.
+/// Capacity reserved for a request: from its partition and, for a native client, from its table.
 pub(super) struct Bill<'a> {
     charge: Charge,
     share: Option<Share<'a>>,
 }
 
 impl Bill<'_> {
-    /// The request has cost so many units, for this key.
+    /// Settles the request's actual cost for this key.
     #[inline]
     pub(super) fn pay(self, key: &[u8], units: Units) {
         self.charge.pay(key, units);
@@ -29,7 +29,7 @@ impl Bill<'_> {
 }
 
 impl<D: Disk, R: Runtime> Service<D, R> {
-    /// Lets a request in that costs about so many units. Yields nothing if it is free.
+    /// Admits a request with this estimated cost. Returns `None` if it is free.
     pub(super) async fn admit(
         &self,
         session: &Session,
@@ -46,14 +46,14 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let share = share.transpose().map_err(refused)?;
         if let Some(turn) = share.as_ref().map(|share| share.turn).filter(|turn| !turn.is_zero()) {
             let _waiting = self.meters.natives.wait();
-            // In memory of its own, because few requests need it.
+            // Boxed, because few requests need it.
             Box::pin(self.runtime.sleep(turn)).await;
         }
         let charge = self.meters.begin(partition, way, units).map_err(refused)?;
         Ok(Some(Bill { charge, share }))
     }
 
-    /// What a client is told that has to wait.
+    /// The rejection for a throttled request.
     fn throttled(&self, refusal: Throttled, partition: &Partition<D, R>) -> Rejection {
         let id = partition.row().id;
         let (code, message) = match refusal {
@@ -86,7 +86,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 }
 
-/// What a write has cost; nothing if it had been made, and paid for, before.
+/// A write's cost; `None` for a duplicate that was already charged.
 #[inline]
 pub(super) fn cost(outcome: &Outcome) -> Option<Units> {
     let sizes = match outcome {

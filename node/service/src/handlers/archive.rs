@@ -1,5 +1,4 @@
-//! Requests about archives: orders to this core's archiver, and what the control plane does with tables that are kept
-//! there.
+//! Archive requests: commands to this core's archiver, and control plane operations on archived tables.
 
 use super::control::table_patience;
 use super::members::{for_this_disk, from_a_node};
@@ -55,7 +54,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) fn begin_with_content(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         from_a_node(session)?;
         let asked = decode::<BeginWithContent>(frame).map_err(malformed)?;
-        // A refusal would end the restore. This core may keep an archive again soon, or its node is given up.
+        // A permanent error would abort the restore. This core may soon archive again, or its node be replaced.
         let not_yet = |reason: String| Rejection::new(RefusalCode::Overloaded, reason);
         let archiver = self.archive.archiver().map_err(|none| not_yet(none.to_string()))?;
         for_this_disk(&self.identity, asked.store.into())
@@ -90,7 +89,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let asked = decode::<CutTable>(frame).map_err(malformed)?;
         let time = asked.time.as_ref().map(Timestamp::from);
         let cut = self.control()?.cut_table(&asked.table, time, table_patience(&frame.header)).await?;
-        // A gap has its name by the time that the archive has what is behind it. It may have begun with the table only now.
+        // A gap is recorded before the data after it is archived. The table's archive may have only just started.
         if let Some(part) = cut.parts.first() {
             self.archiver()?.refuse_gap(part.source.table, cut.time, time.is_none()).await?;
         }

@@ -1,4 +1,4 @@
-//! Requests about changes of items: from the partitions of a table to those of its indexes, and from readers of its stream.
+//! Change feed requests: index updates from a table's partitions, and stream reads.
 
 use super::items::Asked;
 use super::members::from_a_node;
@@ -24,7 +24,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let owner = self.owner(&asked)?;
         let take = async |owner: &Partition<D, R>| orders::take_changes_in(owner, batch).await;
         let taken = self.ask_owner(session, &asked, owner.clone(), take).await?;
-        // Writers have paid for this already, but the partition may have to be split because of it.
+        // Writers were already charged, but this load may call for a split.
         for row in batch.rows.iter() {
             let bytes = row.item.as_deref().map_or(0, stored_item_bytes);
             self.meters.note_write(&owner, &row.key, write_units(bytes));

@@ -1,4 +1,4 @@
-//! Requests to compare what the members of a partition hold. The leader does it, and reports how far it has come.
+//! Requests to compare a partition's replicas. The leader runs the comparison and reports its progress.
 
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;

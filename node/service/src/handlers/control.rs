@@ -25,7 +25,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         };
         let partition = self.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
         let control = self.control.borrow().clone().zip(partition);
-        // The member beside which it runs may have been replaced and dropped.
+        // Its catalogue replica may have been replaced and dropped.
         let control = control.filter(|(control, partition)| control.is_beside(partition));
         control.map(|(control, _)| control).ok_or_else(elsewhere)
     }
@@ -121,13 +121,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 }
 
-/// How long a request with this header may wait for a table. The rest of its time is left for the answer to arrive.
+/// How long this request may wait for a table, leaving time for the response to arrive.
 pub(super) fn table_patience(header: &FrameHeader) -> Duration {
     let given = Duration::from_micros(header.timeout_us);
     if given.is_zero() { TABLE_PATIENCE_MAX } else { (given * 2 / 3).min(TABLE_PATIENCE_MAX) }
 }
 
-/// Only this very node may ask.
+/// Rejects requests from any peer but this node.
 pub(super) fn only_from(session: &Session, node: NodeId) -> Result<(), Rejection> {
     if session.principal.is_node && session.principal.node == Some(node) {
         return Ok(());

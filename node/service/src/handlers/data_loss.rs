@@ -1,5 +1,5 @@
-//! Copies that have lost acknowledged data with a damaged log. If there are other copies, they replace them. The only
-//! copy of a partition goes on without the lost data once an operator has accepted the loss.
+//! Replicas that lost acknowledged data to WAL corruption. They are rebuilt from other replicas, if any. A sole replica
+//! resumes without the data once an operator accepts the loss.
 
 use super::control::only_from;
 use crate::response::{Rejection, malformed, reply};
@@ -15,7 +15,7 @@ use evenkeel_wire::message::{AcceptLoss, Done, LossAccepted, Rejoin};
 use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::rc::Rc;
 
-/// Why a copy answers nobody, and what becomes of it.
+/// Explains why a replica rejects requests, and how it is handled.
 pub fn damage_message(copy: &BrokenCopy) -> String {
     let BrokenCopy { id, missing, .. } = copy;
     let goes_on =
@@ -48,7 +48,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Err(Rejection::new(RefusalCode::Overloaded, format!("the replicas on {at} are being replaced")))
     }
 
-    /// Lets the only copy of a partition go on without what it lacks.
+    /// Lets a partition's sole replica resume without its lost data.
     pub(super) async fn accept_loss(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<AcceptLoss>(frame).map_err(malformed)?;
         let id = PartitionId::from(&asked.partition);
@@ -70,8 +70,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &LossAccepted { lost }))
     }
 
-    /// Tells the only copy of a partition what it is, if it has lost that too. If nothing is left of the copy, begins
-    /// it anew.
+    /// Restores a sole replica's partition description if that was lost too. Recreates the replica if nothing is left.
     async fn describe_again(&self, id: PartitionId, is_left: bool) -> Result<(), Rejection> {
         let row = self.row_of(id).await?;
         let [only] = row.replicas[..] else { return Err(RecoverError::HasOthers(id).into()) };
@@ -86,7 +85,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(self.shard.create_member(id, &stored, &[only], only.into()).await?)
     }
 
-    /// What the catalogue says of a partition.
+    /// A partition's catalogue row.
     async fn row_of(&self, id: PartitionId) -> Result<PartitionRow, Rejection> {
         if id == PartitionId::CATALOGUE {
             return Ok(PartitionRow::catalogue(self.identity.founders.clone()));

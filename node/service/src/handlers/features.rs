@@ -1,4 +1,4 @@
-//! Requests about tables that have more to do than keep their items: to the control plane, and from it to partitions.
+//! Table feature requests: to the control plane, and from it to partitions.
 
 use super::control::table_patience;
 use super::items::leader_patience;

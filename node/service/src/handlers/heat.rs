@@ -1,4 +1,4 @@
-//! Which keys of a partition take the most. Only its leader knows.
+//! Hot key requests. Only a partition's leader can serve them.
 
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;

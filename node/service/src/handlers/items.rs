@@ -1,7 +1,7 @@
-//! Requests for items: calls of partitions, and their answers.
+//! Item request handlers.
 //!
-//! A member that does not lead says who does (`redirects.rs`). While nobody leads, a request waits here for the next leader,
-//! as long as its time allows. So an election costs each client one more answer, and causes no storm of requests.
+//! A follower redirects to the leader (`redirects.rs`). If there is no leader, a request waits here for one as long as
+//! its deadline allows. So an election costs each client one extra round trip and causes no retry storm.
 
 use super::admission::cost;
 use super::{damage_message, quarantine_message};
@@ -27,14 +27,14 @@ use evenkeel_wire::{Frame, FrameHeader, RefusalCode, decode};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a request with this header may wait for a leader. The client needs the rest of the time to ask that leader.
+/// How long this request may wait for a leader, leaving the client time to contact it.
 #[inline]
 pub(super) fn leader_patience(header: &FrameHeader) -> Duration {
     let given = Duration::from_micros(header.timeout_us);
     if given.is_zero() { LEADER_PATIENCE_MAX } else { (given / 2).min(LEADER_PATIENCE_MAX) }
 }
 
-/// A request for one key, or for several that are found by the first one.
+/// A request for one key, or for several that are routed by the first.
 pub(super) struct Asked<'a> {
     header: &'a FrameHeader,
     /// The partition that owns the key, as the sender knows it.
@@ -66,7 +66,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         self.shard.serving(id, generation).ok_or_else(|| self.missing(id, generation))
     }
 
-    /// Why nobody here answers for a partition.
+    /// The rejection for a partition that is not served here.
     pub(super) fn missing(&self, id: PartitionId, generation: Generation) -> Rejection {
         match self.shard.broken_copy(id) {
             Some(copy) => {
@@ -84,15 +84,15 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         }
     }
 
-    /// Whoever answers for the key now.
+    /// The local replica that currently owns the key.
     pub(super) fn owner(&self, asked: &Asked<'_>) -> Result<Rc<Partition<D, R>>, Rejection> {
         let owner = self.shard.owner(asked.id, asked.generation, asked.key);
         let owner = owner.filter(|owner| !self.runtime.errs(KEY_NOT_FORWARDED) || owner.row().id == asked.id);
         owner.ok_or_else(|| self.missing(asked.id, asked.generation))
     }
 
-    /// Asks a partition. If nobody leads it, waits not longer than `patience`, and asks again if this member has come to
-    /// lead. Yields nothing if the partition has been split meanwhile, and did not answer because of that.
+    /// Calls a partition. If it has no leader, waits up to `patience` and retries if this member becomes leader.
+    /// Returns `None` if a concurrent split prevented the call.
     pub(super) async fn ask<T, E: Into<Rejection>>(
         &self,
         partition: &Partition<D, R>,
@@ -105,7 +105,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Err(error) if partition.is_split() && error.is_elsewhere() => return Ok(None),
             settled => return settled.map(Some),
         };
-        // Of a partition that is split, this waits for the halves.
+        // During a split this waits for the children.
         let redirect = partition.until_led(patience()).await;
         let is_here = || self.shard.serving(partition.row().id, partition.row().generation).is_some();
         match redirect.leader {
@@ -119,7 +119,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         }
     }
 
-    /// Asks the owner of a key and, if that is split meanwhile, the half that owns the key then.
+    /// Calls the key's owner or, after a concurrent split, the child that owns the key.
     pub(super) async fn ask_owner<T, E: Into<Rejection>>(
         &self,
         session: &Session,
@@ -170,7 +170,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Change::Delete | Change::Update { .. } => 0,
         };
         let bill = match self.admit(session, &owner, Way::Write, write_units(bytes)).await {
-            // It may have been made before its leader changed. After a refusal nobody would ever know.
+            // A retry may have been applied before a leader change. Rejecting it would leave its outcome unknown.
             Err(_) if terms.is_repeated && !session.is_native() => None,
             Err(rejection) if self.runtime.errs(THROTTLED_WRITE_APPLIED) => {
                 Box::pin(owner.write(asked.key, change, terms)).await?;
@@ -212,7 +212,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let watch = decode::<Watch>(frame).map_err(malformed)?;
         let partition = self.partition((&watch.partition).into(), (&watch.generation).into())?;
         if partition.is_removed() {
-            // It hears of no change any more.
+            // This replica no longer receives changes.
             return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
         }
         let given = Duration::from_micros(frame.header.timeout_us) / 2;

@@ -1,4 +1,4 @@
-//! Orders about the members of groups: made and dropped on whichever shard, changed by the leader of the group.
+//! Membership commands: any shard creates and drops replicas; the group's leader changes the membership.
 
 use super::control::only_from;
 use super::items::leader_patience;
@@ -114,7 +114,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 }
 
-/// Only orders for the disk that the node has now are carried out.
+/// Rejects commands addressed to another disk of this node.
 pub(super) fn for_this_disk(identity: &Identity, store: u128) -> Result<(), Rejection> {
     if store == identity.store {
         return Ok(());

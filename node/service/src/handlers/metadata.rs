@@ -1,6 +1,6 @@
-//! Where tables and partitions are. The cores that hold the catalogue keep a map of all partitions beside it, and so do the
-//! first cores of nodes that `cluster.metadata` names. Look-ups of requests are answered by those that it names or, if it
-//! names none, by those that hold the catalogue. Every core says who they are.
+//! Metadata requests. The catalogue's cores keep a partition map, as do the first cores of nodes in `cluster.metadata`.
+//! The servers listed there serve client look-ups, or the catalogue's cores if the list is empty. Every core advertises
+//! these servers.
 
 use crate::lookups;
 use crate::response::{Rejection, malformed, reply};
@@ -18,14 +18,14 @@ use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::collections::HashMap;
 use std::rc::Rc;
 
-/// The member of the catalogue on this core, unless another one has taken its place.
+/// This core's catalogue replica, unless it was replaced.
 fn catalogue<D: Disk, R: Runtime>(shard: &Shard<D, R>) -> Option<Rc<Partition<D, R>>> {
     let here = shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
     here.filter(|member| !member.is_removed())
 }
 
 impl<D: Disk, R: Runtime> Service<D, R> {
-    /// Begins to keep a map of all partitions if somebody may ask this core for it, and ends that when nobody may.
+    /// Starts or stops maintaining a partition map, depending on whether this core must serve one.
     pub fn start_keeper(&self) {
         let (holds, listed) = (catalogue(&self.shard).is_some(), self.node.settings.metadata());
         let own = self
@@ -55,7 +55,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         });
     }
 
-    /// Answers no look-ups any more.
+    /// Stops serving look-ups.
     pub fn close_keeper(&self) {
         self.answers_look_ups.set(false);
         if let Some(keeper) = self.keeper.take() {
@@ -63,12 +63,12 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         }
     }
 
-    /// Whether requests may look up here.
+    /// Whether this core serves client look-ups.
     pub fn answers_look_ups(&self) -> bool {
         self.answers_look_ups.get()
     }
 
-    /// Whether requests that look up here are refused, because not all tables are known.
+    /// Whether look-ups are rejected because the map is incomplete.
     pub fn lacks_tables(&self) -> bool {
         self.answers_look_ups() && self.keeper().is_some_and(|keeper| !keeper.is_whole())
     }
@@ -79,7 +79,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     pub(super) async fn look_ups(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        // Nodes look up little, and whoever holds the catalogue knows.
+        // Nodes send few look-ups, and any catalogue replica can serve them.
         let may_ask = self.answers_look_ups() || session.principal.is_node;
         let keeper = self.keeper().filter(|_| may_ask).ok_or_else(|| {
             let message = "this core is not a metadata server; use another server";
@@ -115,7 +115,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &state))
     }
 
-    /// Where requests may look up.
+    /// The servers that clients should use for look-ups.
     fn metadata_servers(&self) -> Vec<MetadataServer> {
         let (listed, nodes) = (self.node.settings.metadata(), &self.identity.nodes);
         if listed.is_empty() {

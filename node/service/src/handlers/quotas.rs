@@ -1,5 +1,5 @@
-//! Shares of the throughput of tables. They are given out beside the leader of the catalogue, because everybody knows the
-//! way there; a new leader begins with a treasury that knows nothing.
+//! Table throughput quotas. Global admission control runs on the catalogue's leader, which every caller can locate. A
+//! new leader starts with empty state.
 
 use crate::response::{Rejection, malformed, reply};
 use crate::service::{CATALOGUE_GENERATION, Service};
@@ -36,8 +36,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 }
 
-/// For how long a table has had its limit, by when it was made and by the version of its settings: each but the first
-/// one is the time at which they were changed.
+/// How long a table has had its current limit, from its creation time and settings version. Every version but the first
+/// is the time of the change.
 fn limited_ms(made_ms: Option<u64>, version: u64, now_ms: u64) -> u64 {
     made_ms.map_or(0, |made_ms| now_ms.saturating_sub(made_ms.max(version)))
 }

@@ -1,5 +1,5 @@
-//! Pages of ranges. If the partition was split, its halves are read one after the other: so whoever does not know of
-//! that yet still sees one partition.
+//! Range reads. After a split the children are read in sequence, so a client with a stale route still sees one
+//! partition.
 
 use super::items::leader_patience;
 use crate::forwarding;
@@ -88,7 +88,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(header, &answer(&page)))
     }
 
-    /// The members that answer for a range, the first to be asked last.
+    /// The replicas that serve a range, in reverse read order.
     fn owners(
         &self,
         id: PartitionId,
@@ -106,7 +106,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 }
 
 impl<'a> Span<'a> {
-    /// What is wanted of the next partition; nothing if the page is full.
+    /// The request for the next partition; `None` if the page is full.
     fn rest(&self) -> Option<RangeRequest<'a>> {
         let Some(page) = &self.page else { return Some(self.request.clone()) };
         let items_max = self.request.items_max.saturating_sub(page.scanned);
@@ -129,24 +129,24 @@ impl<'a> Span<'a> {
         page.last = next.last.or(page.last.take());
     }
 
-    /// Others may hold more of the range.
+    /// Ends the page; other partitions may hold more of the range.
     fn end_early(&mut self) {
         if let Some(page) = &mut self.page {
             page.more = true;
         }
     }
 
-    /// The next partition does not answer. If that is because somebody else does, the page ends before it.
+    /// Handles a rejection by the next partition. If it is served elsewhere, the page ends before it.
     ///
     /// # Errors
-    /// There is nothing behind which the sender could go on.
+    /// If the client would have no key to resume from.
     fn stop_at(&mut self, error: Rejection) -> Result<(), Rejection> {
         match &self.page {
             Some(page) if error.is_elsewhere() && page.last.is_some() => {
                 self.end_early();
                 Ok(())
             }
-            // Whoever leads the next partition need not lead the one before it, and would send the request back.
+            // The next partition's leader may not lead the previous one, and would redirect the request back.
             Some(_) if error.is_elsewhere() => {
                 let text =
                     "the partition was split and the range now spans several partitions; look it up again";
@@ -186,7 +186,7 @@ mod tests {
     use evenkeel_model::Slot;
     use evenkeel_model::item::outline;
 
-    /// What a partition answers that has this many items of ten bytes, the last of which has this key.
+    /// A page of `items` ten-byte items that ends with this key.
     fn page(items: usize, last: u8, more: bool) -> Page {
         let item = |_| (Rc::from([last]), Rc::from(outline(10)));
         Page {

@@ -1,5 +1,5 @@
-//! The way to whoever can answer a request for items: where the members of the partition are that owns the key now, and who
-//! leads it. With that a client also learns of a split that it has missed.
+//! Redirects for item requests: the replicas and leader of the partition that now owns the key. They also inform a
+//! client of splits it has missed.
 
 use crate::response::Rejection;
 use crate::service::Service;
@@ -14,8 +14,7 @@ use evenkeel_wire::message::{LookUpAnswer, LookedUp, NodeAddress, Whereabouts, W
 use std::borrow::Cow;
 
 impl<D: Disk, R: Runtime> Service<D, R> {
-    /// Has an answer that sends a client to another member say where that one is, if the client understands it and this
-    /// member knows.
+    /// Adds the owner's route to a redirect, if the client supports that and this member knows it.
     pub(super) fn name_owner(
         &self,
         session: &Session,
@@ -37,8 +36,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 }
 
-/// Where a partition is, the leader first; nothing if nobody is known to lead it. The way to the catalogue is not among what
-/// clients look up.
+/// A partition's route, leader first. `None` without a known leader, and for the catalogue, which clients do not look
+/// up.
 fn whereabouts(row: &PartitionRow, redirect: &Redirect, ballot: Ballot) -> Option<Whereabouts> {
     let leader = redirect.leader.filter(|_| row.id != PartitionId::CATALOGUE)?;
     let mut seats: Vec<Seat> = redirect.members.seats().collect();
@@ -57,7 +56,7 @@ fn whereabouts(row: &PartitionRow, redirect: &Redirect, ballot: Ballot) -> Optio
     })
 }
 
-/// The answer that leads there.
+/// The response that carries this route.
 fn told(route: Whereabouts, known: &Nodes) -> LookedUp<'static> {
     let mut nodes: Vec<Cow<'static, NodeAddress>> = Vec::new();
     for place in route.copies.iter().chain(&route.logs) {

@@ -1,4 +1,4 @@
-//! What partitions of this shard are told of their tables, and what they say about it.
+//! Requests that set and report the table settings of this shard's partitions.
 
 use super::items::leader_patience;
 use super::members::from_a_node;

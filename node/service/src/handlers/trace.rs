@@ -1,6 +1,6 @@
-//! Requests that somebody follows: they are carried out like all others, and what happens to them here is kept.
+//! Traced requests: they run like all others, and their steps are recorded.
 //!
-//! A write is watched from beside it, by the steps of its group. So requests that nobody follows pay nothing.
+//! A traced write is observed through its group's state changes, so untraced requests pay nothing.
 
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
@@ -20,14 +20,14 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 
-/// Most states of a group that are noted while a write is under way.
+/// Maximum group states recorded per write.
 const STATES_MAX: usize = 4096;
 
 /// The states of a group, each with the time at which it was seen first.
 type Seen = Vec<(u64, Progress)>;
 
 impl<D: Disk, R: Runtime> Service<D, R> {
-    /// Carries out a request that is followed.
+    /// Runs a traced request.
     pub(super) async fn traced(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let traced = decode::<Traced>(frame).map_err(malformed)?;
         let request = open_whole(frame.body.slice_ref(&traced.frame))
@@ -85,7 +85,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         self.shard.serving(PartitionId::from(partition), Generation::from(generation))
     }
 
-    /// Waits for an answer, and notes each state that the group of a partition enters meanwhile.
+    /// Awaits a response while recording each state of the partition's group.
     async fn follow<T>(&self, asking: impl Future<Output = T>, partition: &Partition<D, R>) -> (T, Seen) {
         let mut asking = pin!(asking);
         let mut seen = vec![(self.runtime.now_ns(), partition.progress())];
@@ -107,7 +107,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         (asking.await, seen)
     }
 
-    /// Keeps what another process has noted.
+    /// Stores a trace from another process.
     pub(super) fn keep_trace(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let keep = decode::<KeepTrace>(frame).map_err(malformed)?;
         match self.node.traces.keep(&keep.id, (&keep.part).into()) {
@@ -116,26 +116,26 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         }
     }
 
-    /// What this node has kept of a request.
+    /// Returns this node's traces of a request.
     pub(super) fn find_trace(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let find = decode::<FindTrace>(frame).map_err(malformed)?;
         Ok(reply(&frame.header, &TraceParts { parts: self.node.traces.find(&find.id) }))
     }
 
-    /// The slowest requests of which this node has kept what their origin noted.
+    /// The slowest requests whose origin traces this node stores.
     pub(super) fn slowest(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let count: u32 = decode::<AskSlowest>(frame).map_err(malformed)?.count.into();
         Ok(reply(&frame.header, &Slowest { requests: self.node.traces.slowest(count as usize) }))
     }
 }
 
-/// Where a write stands in its partition's log, if this is the answer to one that was made.
+/// The slot in a successful write's response.
 fn written_slot(answer: &Bytes) -> Option<Slot> {
     let frame = open(answer.clone()).ok()?;
     Some((&decode::<Written>(&frame).ok()?.slot).into())
 }
 
-/// When the write at this slot came how far.
+/// The timed steps of the write at this slot.
 fn steps_of(slot: Slot, seen: &[(u64, Progress)], began_ns: u64) -> Vec<TraceStep> {
     let first = |has_come: &dyn Fn(&Progress) -> bool| {
         let (at_ns, _) = seen.iter().find(|(_, progress)| has_come(progress))?;
@@ -160,7 +160,7 @@ fn steps_of(slot: Slot, seen: &[(u64, Progress)], began_ns: u64) -> Vec<TraceSte
     steps
 }
 
-/// The answer in words.
+/// Describes the response.
 fn outcome(answer: &Result<Bytes, Rejection>) -> String {
     match answer {
         Ok(frame) => format!("response sent, {} bytes", frame.len()),

@@ -1,6 +1,6 @@
-//! Requests of coordinators of transactions, which are routers, native clients and other cores.
+//! Requests from transaction coordinators: routers, native clients and other cores.
 //!
-//! A transaction costs twice what its items would cost alone. All of that is paid when they are prepared; to finish is free.
+//! A transaction costs twice as much as its items alone. The prepare is charged in full; commit and abort are free.
 
 use super::items::Asked;
 use crate::response::{Rejection, malformed, reply};
@@ -35,7 +35,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let ask = async |owner: &Partition<D, R>| transacting::prepare_in(owner, prepare).await;
         let outcome = self.ask_owner(session, &asked, owner, ask).await?;
         let sizes = outcome.sizes();
-        // Without any it was paid for before.
+        // No sizes means that it was already charged.
         if let Some(bill) = bill.filter(|_| !sizes.is_empty()) {
             bill.pay(key, twice(sizes.into_iter().map(write_units)));
         }

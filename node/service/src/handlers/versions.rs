@@ -1,4 +1,4 @@
-//! What this program speaks, and in which version its log is written, for operators who upgrade a cluster node by node.
+//! Protocol and WAL format versions, for rolling upgrades.
 
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
@@ -9,7 +9,7 @@ use evenkeel_wire::message::{AdoptFormats, AskVersions, Done, Versions};
 use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::time::Duration;
 
-/// Pause before the log is asked again whether it has a file for its next segment.
+/// Polling interval until the WAL has a file for its next segment.
 const AGAIN_AFTER: Duration = Duration::from_millis(5);
 
 impl<D: Disk, R: Runtime> Service<D, R> {
@@ -18,7 +18,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &Versions::own(self.shard.log_version())))
     }
 
-    /// Has the log go on in the latest version, and then lets the other cores know.
+    /// Switches the WAL to the latest format, then notifies the other cores.
     pub(super) async fn adopt_formats(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<AdoptFormats>(frame).map_err(malformed)?;
         let adopting = async {

@@ -1,8 +1,8 @@
-//! The time of a core, and how much of it there is to spare.
+//! A core's cached clock and CPU headroom.
 //!
-//! A timer looks at the clock again and again as long as there are many requests. So none of them has to: the time that was
-//! read last is good enough for buckets that hold a second. While requests are rarer than its looks, as those of canaries
-//! are, the timer would cost more than they do. Then each looks by itself, and the core has time to spare.
+//! Under load a timer samples the clock so that requests need not: the cached time is precise enough for one-second
+//! buckets. When requests are rarer than ticks, as with canaries, the timer would cost more than they do. Each request
+//! then reads the clock itself, and the core counts as having headroom.
 
 use crate::headroom::NodeHeadroom;
 use evenkeel_admission::{Lateness, Room};
@@ -12,13 +12,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause of the timer. How late it comes shows whether the core has time to spare.
+/// The timer's period. Its lateness measures the core's headroom.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// The timer makes so many looks in a round. It runs while it is asked at least as often.
+/// Ticks per round. The timer keeps running while a round has at least as many requests.
 const LOOKS: u32 = 50;
 const ROUND_US: u64 = LOOK_EVERY.as_micros() as u64 * LOOKS as u64;
 
-/// What a core knows of its time.
+/// A core's cached clock and headroom estimate.
 pub struct LoadMonitor<R> {
     runtime: R,
     now_us: Cell<u64>,
@@ -28,7 +28,7 @@ pub struct LoadMonitor<R> {
     core: usize,
     room: Cell<Room>,
     is_running: Cell<bool>,
-    /// How often it was asked in this round.
+    /// Requests in this round.
     asked: Cell<u32>,
     /// When the round began, while the timer does not run.
     round_from_us: Cell<u64>,
@@ -53,13 +53,13 @@ impl<R: Runtime> LoadMonitor<R> {
         })
     }
 
-    /// Microseconds of a clock that never goes back, as of 20 ms ago at most.
+    /// Monotonic microseconds, at most 20 ms stale.
     pub fn now_us(self: &Rc<Self>) -> u64 {
         self.wake();
         self.now_us.get()
     }
 
-    /// There is something to do.
+    /// Records activity.
     pub fn wake(self: &Rc<Self>) {
         self.asked.set(self.asked.get().saturating_add(1));
         if !self.is_running.get() {
@@ -67,18 +67,18 @@ impl<R: Runtime> LoadMonitor<R> {
         }
     }
 
-    /// Looks at the clock.
+    /// Reads the clock.
     pub fn look(&self) -> u64 {
         let now_us = self.runtime.now_ns() / 1000;
         self.now_us.set(now_us);
         if !self.is_running.get() {
-            // There was little to do until now.
+            // The core was nearly idle until now.
             self.note(0, now_us);
         }
         now_us
     }
 
-    /// How much time there is to spare, on this core and on its node.
+    /// The combined headroom of this core and its node.
     pub fn room(&self) -> Room {
         self.room.get()
     }

@@ -1,4 +1,4 @@
-//! What one partition takes of this core, and of which keys.
+//! One partition's load and hot keys on this core.
 
 use evenkeel_admission::{Allotment, Found, Heat, Room, Verdict, Way};
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, Throughput, WARM_ON_DEMAND};
@@ -7,20 +7,20 @@ use evenkeel_model::{Generation, Units};
 use evenkeel_wire::message::{self, Remedy};
 use std::cell::{Cell, RefCell};
 
-/// The least part of its table's throughput that a partition is allotted, however few keys it owns. One that was split
-/// inside an item collection owns hardly any hashes.
+/// A partition's minimum fraction of its table's throughput. One split inside an item collection owns almost no hash
+/// space.
 const PART_MIN: f64 = 0.1;
-/// What a partition is allotted at least. No core notices that, and with less a table of few units could not even make two
-/// requests at once while others keep the core busy.
+/// A partition's minimum allocated capacity. It is negligible for a core, and with less a low-throughput table could
+/// not run two concurrent requests on a busy core.
 const ALLOTTED_MIN: Units = Units(10 * Units::ONE.0);
-/// Of a partition that takes less in a second than a read unit costs, no keys are noted.
+/// Keys are not tracked below one read unit per second.
 const NOTED_LOAD_MIN: Units = Units(Units::ONE.0 / 3);
-/// The time after which the keys are looked at.
+/// Interval between hot key evaluations.
 const KEYS_LOOKED_AT_AFTER_US: u64 = 10_000_000;
 /// The time over which usage is averaged.
 const AVERAGED_OVER_US: f64 = 5_000_000.0;
 
-/// Reads cost less than writes: a partition bears three read units for a write unit.
+/// Converts units to load: three read units equal one write unit.
 pub fn load(way: Way, units: Units) -> Units {
     match way {
         Way::Read => Units(units.0 / 3),
@@ -32,11 +32,11 @@ pub fn load(way: Way, units: Units) -> Units {
 pub struct Meter {
     /// The generation of the partition.
     pub generation: Generation,
-    /// How much time the cores of its other members have to spare, for writes.
+    /// The headroom of its other members' cores, which limits writes.
     pub others: Cell<Room>,
-    /// Whether it is looked at once a second.
+    /// Whether it is ticked every second.
     pub is_awake: Cell<bool>,
-    /// Its part of the table, by the hashes of keys.
+    /// Its fraction of the table's hash space.
     part: f64,
     state: RefCell<State>,
 }
@@ -44,12 +44,12 @@ pub struct Meter {
 struct State {
     allotment: Allotment,
     flow: Flow,
-    /// The keys that are asked for, if they are noted, and when they were looked at last.
+    /// Key statistics, if tracked, and when they were last evaluated.
     heat: Option<(Heat, u64)>,
     found: Option<Found>,
 }
 
-/// What was used and refused since the last tick, and in a second.
+/// Usage and throttling, since the last tick and per second.
 #[derive(Default)]
 struct Flow {
     since_us: u64,
@@ -57,14 +57,14 @@ struct Flow {
     asked: u32,
     refused: u32,
     rate: Usage,
-    /// The part of the requests that was refused.
+    /// The fraction of requests throttled.
     refused_part: f64,
-    /// Nothing was asked for since the tick before, and nothing is left of what was used earlier.
+    /// No requests since the previous tick, and earlier usage has decayed to zero.
     is_over: bool,
 }
 
 impl Meter {
-    /// Of a partition whose highest load so far was `peak`.
+    /// A meter for a partition with this previous peak load.
     pub fn new(row: &PartitionRow, cap: Units, peak: Units, now_us: u64) -> Meter {
         let mut allotment = Allotment::new(cap, now_us);
         allotment.inherit(peak);
@@ -74,7 +74,7 @@ impl Meter {
         Meter { generation, others, is_awake, part: part_of_table(row), state }
     }
 
-    /// Takes units for a request. Without a `room` nothing is refused.
+    /// Reserves units for a request. Never throttles if `room` is `None`.
     pub fn take(&self, way: Way, units: Units, room: Option<Room>, now_us: u64) -> Verdict {
         let State { allotment, flow, .. } = &mut *self.state.borrow_mut();
         let load = load(way, units);
@@ -90,7 +90,7 @@ impl Meter {
         verdict
     }
 
-    /// A request for this key has cost so many units, of which some were taken before.
+    /// Settles a request's actual cost for this key; `taken` was reserved.
     pub fn pay(&self, way: Way, taken: Units, units: Units, key: &[u8]) {
         self.give_back(way, taken - units);
         let State { flow, heat, .. } = &mut *self.state.borrow_mut();
@@ -103,7 +103,7 @@ impl Meter {
         }
     }
 
-    /// Units that were taken are not used.
+    /// Refunds reserved units.
     pub fn give_back(&self, way: Way, units: Units) {
         if units != Units::ZERO {
             self.state.borrow_mut().allotment.settle(-load(way, units));
@@ -115,7 +115,7 @@ impl Meter {
         self.state.borrow().allotment.peak()
     }
 
-    /// What it takes, which keys take the most, and what is done about it.
+    /// Its load, its hottest keys, and how they are being handled.
     pub fn heat(&self) -> message::Heat {
         let State { flow, heat, found, .. } = &*self.state.borrow();
         let (remedy, keys) = match (found, heat) {
@@ -127,32 +127,32 @@ impl Meter {
         message::Heat { used: flow.rate, refused_permille, remedy, keys }
     }
 
-    /// The load a second, and the key at which it is to be split because of that, if it is.
+    /// The load per second and the split key, if the load calls for a split.
     pub fn boundary(&self) -> Option<(Units, Vec<u8>)> {
         let State { flow, found, .. } = &*self.state.borrow();
         Some((flow.load(), found.as_ref()?.key.clone()?))
     }
 
-    /// Its partition takes something after a rest, which does not count for averages.
+    /// Resumes after an idle period, which averages exclude.
     pub fn wake(&self, settings: &PartitionSettings, cap: Units, now_us: u64) {
         self.state.borrow_mut().flow.since_us = now_us;
         self.tick(settings, cap, now_us);
     }
 
-    /// Whether another tick would change nothing, as long as nothing is asked for. That takes a minute or two.
+    /// Whether further idle ticks would change nothing. True after a minute or two.
     pub fn is_at_rest(&self) -> bool {
         self.state.borrow().flow.is_over
     }
 
-    /// What is due once a second while it is awake. `cap` is what any partition may take.
+    /// Runs once per second while active. `cap` is the per-partition limit.
     pub fn tick(&self, settings: &PartitionSettings, cap: Units, now_us: u64) {
         let State { allotment, flow, .. } = &mut *self.state.borrow_mut();
         allotment.change(cap, allotted(settings, self.part, allotment.peak()), now_us);
         flow.tick(now_us);
     }
 
-    /// How much it matters that its keys are noted; nothing if it takes next to nothing. Once they are, only a partition
-    /// that takes twice as much matters more.
+    /// Its priority for hot key tracking; `None` if nearly idle. A tracked partition is displaced only by one with
+    /// twice its load.
     pub fn weight(&self) -> Option<Units> {
         let State { flow, heat, .. } = &*self.state.borrow();
         let load = flow.load();
@@ -160,7 +160,7 @@ impl Meter {
         (load >= NOTED_LOAD_MIN).then_some(weight)
     }
 
-    /// Notes its keys, and looks at them from time to time.
+    /// Enables key tracking and evaluates the keys periodically.
     pub fn look_at_keys(&self, cap: Units, now_us: u64) {
         let State { heat, found, .. } = &mut *self.state.borrow_mut();
         let (heat, looked_us) = heat.get_or_insert_with(|| (Heat::new(now_us), now_us));
@@ -169,7 +169,7 @@ impl Meter {
         }
     }
 
-    /// Notes no keys any more.
+    /// Disables key tracking.
     pub fn forget_keys(&self) {
         let State { heat, found, .. } = &mut *self.state.borrow_mut();
         (*heat, *found) = (None, None);
@@ -177,7 +177,7 @@ impl Meter {
 }
 
 impl Flow {
-    /// The load in a second.
+    /// The load per second.
     fn load(&self) -> Units {
         load(Way::Read, self.rate.reads) + load(Way::Write, self.rate.writes)
     }
@@ -205,7 +205,7 @@ impl Flow {
     }
 }
 
-/// The part of all hashes of keys that a partition owns.
+/// A partition's fraction of the hash space.
 fn part_of_table(row: &PartitionRow) -> f64 {
     // An encoded key begins with its hash.
     let place = |key: &[u8]| {
@@ -217,8 +217,8 @@ fn part_of_table(row: &PartitionRow) -> f64 {
     row.upper.as_deref().map_or(1.0, place) - place(&row.lower)
 }
 
-/// What a partition may take whatever others do. On demand it is twice as much as ever before, and at least what
-/// DynamoDB promises to new tables.
+/// A partition's guaranteed capacity. For on-demand tables it is twice the previous peak, and at least DynamoDB's
+/// initial throughput.
 fn allotted(settings: &PartitionSettings, part: f64, peak: Units) -> Units {
     let part_of = |Throughput { read_units, write_units }: Throughput| {
         let whole = load(Way::Read, Units::whole(read_units)) + load(Way::Write, Units::whole(write_units));

@@ -1,5 +1,4 @@
-//! Native clients pass no router. So the core that answers them counts what they use of a table, and gives it out of a
-//! share of its own.
+//! Table quotas for native clients. They bypass routers, so the serving core meters their usage against its own quota.
 
 use super::Throttled;
 use super::load_monitor::LoadMonitor;
@@ -14,30 +13,30 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a request waits for its turn.
+/// Maximum wait for tokens.
 const PATIENCE: Duration = Duration::from_millis(10);
-/// Most requests that wait.
+/// Maximum waiting requests.
 const WAITING_MAX: usize = 256;
-/// Most tables that are counted apart.
+/// Maximum tables counted individually.
 const TABLES_COUNTED_MAX: usize = 1000;
-/// Stands for all others.
+/// The id under which all further tables are counted.
 pub const OTHER_TABLES: TableId = TableId(u64::MAX);
 
-/// What native clients use, and may use.
+/// Native clients' usage and quotas.
 pub struct TableQuotas {
     purse: RefCell<Purse>,
     waiting: Cell<usize>,
     used: RefCell<HashMap<TableId, Usage>>,
 }
 
-/// What was taken of a table's share. If the cost of the request is never told, that is given back.
+/// A reservation from a table's quota. Refunded if never settled.
 pub struct Share<'a> {
     natives: &'a TableQuotas,
     table: TableId,
     way: Way,
-    /// Nothing if nobody has to take anything.
+    /// `None` if no reservation was needed.
     taken: Option<Units>,
-    /// How long the request has to wait for its turn.
+    /// How long the request must wait for its tokens.
     pub turn: Duration,
 }
 
@@ -52,7 +51,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl Share<'_> {
-    /// The request has cost so many units.
+    /// Settles the request's actual cost.
     #[inline]
     pub fn pay(mut self, units: Units) {
         self.natives.count(self.table, self.way, units);
@@ -72,7 +71,7 @@ impl Drop for Share<'_> {
 }
 
 impl TableQuotas {
-    /// Nobody has used anything yet. `asker` is a number that nobody else has, drawn at random.
+    /// Starts with no usage. `asker` is a unique random id.
     pub fn new(asker: u64) -> TableQuotas {
         TableQuotas {
             purse: RefCell::new(Purse::new(asker)),
@@ -81,16 +80,16 @@ impl TableQuotas {
         }
     }
 
-    /// Only counts what a request uses of a table.
+    /// Meters a request without limiting it.
     #[inline]
     pub fn follow(&self, table: TableId, way: Way) -> Share<'_> {
         Share { natives: self, table, way, taken: None, turn: Duration::ZERO }
     }
 
-    /// Takes units of a table for a request.
+    /// Reserves table quota for a request.
     ///
     /// # Errors
-    /// The share is used up, and will be for longer than a request waits.
+    /// The quota is exhausted for longer than a request may wait.
     pub fn take<R: Runtime>(
         &self,
         (table, settings): (TableId, &PartitionSettings),
@@ -100,7 +99,7 @@ impl TableQuotas {
     ) -> Result<Share<'_>, Throttled> {
         let mut purse = self.purse.borrow_mut();
         let taken = purse.take(table, settings, way, units, watch.now_us());
-        // There may be some since the last look at the clock.
+        // Tokens may have accrued since the cached time.
         let taken = taken.or_else(|_| purse.take(table, settings, way, units, watch.look()));
         let turn = Duration::from_micros(taken.err().unwrap_or(0));
         if turn > PATIENCE || !turn.is_zero() && self.waiting.get() >= WAITING_MAX {
@@ -108,24 +107,24 @@ impl TableQuotas {
             return Err(if settings.throughput.is_some() { Throttled::Table } else { Throttled::OnDemand });
         }
         if !turn.is_zero() {
-            // Taken in advance, so that whoever comes next has a later turn.
+            // Reserve in advance, so that the next request queues behind this one.
             purse.settle(table, way, units);
         }
         Ok(Share { natives: self, table, way, taken: Some(units), turn })
     }
 
-    /// A request waits for its turn, until the result is dropped.
+    /// Counts a waiting request until the result is dropped.
     pub fn wait(&self) -> Waiting<'_> {
         self.waiting.set(self.waiting.get() + 1);
         Waiting(&self.waiting)
     }
 
-    /// The question for the next shares.
+    /// Builds the next quota request.
     pub fn ask(&self, now_us: u64) -> TakeShares {
         self.purse.borrow_mut().ask(now_us)
     }
 
-    /// Takes the next shares.
+    /// Applies new quotas.
     pub fn receive(&self, shares: &Shares, now_us: u64) {
         self.purse.borrow_mut().receive(shares, now_us);
     }

@@ -19,27 +19,27 @@ use evenkeel_wire::message::{
 use evenkeel_wire::{DecodeError, Frame, Kind, Message, Refusal, RefusalCode, decode};
 use std::rc::Rc;
 
-/// The shards of the cluster, as one of them reaches the others.
+/// One shard's client for all shards of the cluster.
 pub struct MemberClient<D: Disk, R: Runtime> {
-    /// The one that asks.
+    /// The calling shard.
     pub own: Place,
     /// Its partitions.
     pub shard: Rc<Shard<D, R>>,
     /// Its connections.
     pub transport: Rc<dyn Transport>,
-    /// Where all are.
+    /// The node addresses.
     pub nodes: Rc<Nodes>,
-    /// What the one that asks has of the archive.
+    /// The calling shard's archiving state.
     pub archive: Rc<ShardArchive<D, R>>,
 }
 
 impl<D: Disk, R: Runtime> MemberClient<D, R> {
-    /// Gives an order that is answered with [`Kind::Done`].
+    /// Sends a command that expects [`Kind::Done`].
     async fn order<M: Message>(&self, place: Place, order: &M) -> Result<(), CallError> {
         self.result_of(place, order, Kind::Done).await.map(drop)
     }
 
-    /// Gives an order, which is refused as overloaded while it is being carried out; yields the wanted answer.
+    /// Sends a command and returns the expected response. While in progress, the command is rejected as overloaded.
     async fn result_of<M: Message>(&self, place: Place, order: &M, wanted: Kind) -> Result<Frame, CallError> {
         let answer = self.transport.ask(place, order).await?;
         if answer.header.kind == wanted as u16 {
@@ -155,7 +155,7 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
             if at != self.own {
                 return self.order(at, order).await;
             }
-            // A refusal would end the restore, and this core may keep an archive again soon.
+            // A permanent error would abort the restore, and this core may soon archive again.
             let not_yet = |none: NoArchive| CallError::UnderWay { place: at, message: none.to_string() };
             let archiver = self.archive.archiver().map_err(not_yet)?;
             let begun = archiver.begin_with_content(order.row, &order.source);
@@ -176,7 +176,7 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
     }
 }
 
-/// What a call to the archiver of another shard would have ended with.
+/// Converts a local archiver error to the one a remote call would return.
 fn unfinished_at(place: Place, unfinished: &Unfinished) -> CallError {
     let message = unfinished.to_string();
     match unfinished {
@@ -185,7 +185,7 @@ fn unfinished_at(place: Place, unfinished: &Unfinished) -> CallError {
     }
 }
 
-/// What a member says of itself; nothing if none is there, or none that is whole.
+/// Decodes a member's state; `None` if the member is absent or not intact.
 fn read_state(answer: &Frame) -> Result<Option<MemberState>, String> {
     match Kind::from_number(answer.header.kind) {
         Some(Kind::ReplicaState) => {

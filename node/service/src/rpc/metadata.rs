@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The cluster as a core that keeps a map asks it.
+/// The cluster client of a core that keeps a partition map.
 pub struct MapClient<D: Disk, R: Runtime> {
     transport: Rc<dyn Transport>,
     nodes: Rc<Nodes>,
@@ -69,13 +69,13 @@ impl<D: Disk, R: Runtime> Sources for MapClient<D, R> {
 }
 
 impl<D: Disk, R: Runtime> MapClient<D, R> {
-    /// The cluster over these connections. `here` is what need not be asked over one; a metadata server of its own has
-    /// nothing.
+    /// A client over this transport. `here` is the local shard, which is accessed directly; a dedicated metadata server
+    /// has none.
     pub fn new(transport: Rc<dyn Transport>, nodes: Rc<Nodes>, here: Option<LocalShard<D, R>>) -> Self {
         MapClient { transport, nodes, here, turn: Cell::new(0) }
     }
 
-    /// Up to where the catalogue is applied at its leader, if those that are known to hold it lead there.
+    /// The catalogue leader's applied slot, if the known replicas can locate the leader.
     async fn ask_holders(&self) -> Option<Slot> {
         let ask = |place: Place| async move {
             match self.here.as_ref().filter(|here| here.own == place) {
@@ -94,15 +94,15 @@ impl<D: Disk, R: Runtime> MapClient<D, R> {
         nodes.retain(|node| self.here.as_ref().is_none_or(|here| here.own.node != node.id));
         let turn = self.turn.replace(self.turn.get() + 1);
         if let Some(node) = nodes.get(turn % nodes.len().max(1)) {
-            // If it is away, another one is asked the next time.
+            // If it is unreachable, the next call tries another node.
             let _ = self.transport.handshake(Place { node: node.id, shard: ShardId(0) }).await;
         }
     }
 
-    /// Up to where the catalogue is applied at its leader.
+    /// The catalogue leader's applied slot.
     ///
     /// # Errors
-    /// Who leads, if another core is said to.
+    /// The leader hint, if any.
     async fn applied(&self, place: Place) -> Result<Slot, Option<Place>> {
         let range = Range {
             partition: PartitionId::CATALOGUE,
@@ -124,7 +124,7 @@ impl<D: Disk, R: Runtime> MapClient<D, R> {
 }
 
 impl<D: Disk, R: Runtime> LocalShard<D, R> {
-    /// The same of this core.
+    /// The same for the local shard.
     async fn applied(&self) -> Result<Slot, Option<Place>> {
         let catalogue =
             self.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION).ok_or(None::<Place>)?;

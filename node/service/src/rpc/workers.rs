@@ -13,7 +13,7 @@ use evenkeel_wire::message::{
 use evenkeel_wire::{DecodeError, Frame, Kind, Refusal, RefusalCode, decode};
 use std::rc::{Rc, Weak};
 
-/// How one core reaches the others, for as long as it serves.
+/// One core's client for the others, valid while its service runs.
 pub struct WorkerClient<D: Disk, R: Runtime>(pub Weak<Service<D, R>>);
 
 impl<D: Disk, R: Runtime> Way for WorkerClient<D, R> {
@@ -21,7 +21,7 @@ impl<D: Disk, R: Runtime> Way for WorkerClient<D, R> {
         Box::pin(async move {
             let Some(service) = self.0.upgrade() else { return Owner::Unknown };
             match look_up(&service, false, table, key).await {
-                // A table that was made a moment ago may be missing on a map.
+                // A newly created table may not be in the map yet.
                 Owner::NoTable => look_up(&service, true, table, key).await,
                 found => found,
             }
@@ -69,7 +69,7 @@ async fn look_up<D: Disk, R: Runtime>(
     Owner::Unknown
 }
 
-/// The partition that was looked up. A later table of the same name is not the one that is meant.
+/// The partition in a look-up response. A recreated table of the same name does not match.
 fn owner_in(found: &ArchivedLookedUp<'_>, table: Named<'_>, nodes: &Nodes) -> Owner {
     let Some(answer) = found.answers.first() else { return Owner::Unknown };
     match route_in(found, nodes) {
@@ -80,13 +80,13 @@ fn owner_in(found: &ArchivedLookedUp<'_>, table: Named<'_>, nodes: &Nodes) -> Ow
     }
 }
 
-/// The partition in an answer, if there is one. Its nodes are known from here on.
+/// The route in a response, if any. Records its nodes' addresses.
 fn route_in(found: &ArchivedLookedUp<'_>, nodes: &Nodes) -> Option<Whereabouts> {
     found.nodes.iter().for_each(|node| nodes.hear_of(node.into()));
     found.answers.first()?.route.as_ref().map(Whereabouts::from)
 }
 
-/// What a core has answered.
+/// Decodes a core's response.
 fn told_by(answer: &Frame, nodes: &Nodes) -> Result<Told, DecodeError> {
     let item = |item: Option<&[u8]>| item.map(<[u8]>::to_vec);
     Ok(match Kind::from_number(answer.header.kind) {
@@ -131,7 +131,7 @@ mod tests {
         }
     }
 
-    /// The answer to a look-up, with the address of node 2.
+    /// The response to a look-up, with the address of node 2.
     fn looked_up(table: Option<u32>, route: Option<Whereabouts>) -> LookedUp<'static> {
         let (zone, host) = ("a".to_owned(), "db2".to_owned());
         let node = NodeAddress { id: NodeId(2), zone, host, port_base: 7101, shards: 1 };

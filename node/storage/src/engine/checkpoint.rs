@@ -1,4 +1,5 @@
-//! Checkpoints move the content of tables into trees. Flips make the trees durable, and the log can then be trimmed.
+//! Checkpoints: a flush merges a memtable into its tree, and a checkpoint commit makes the new trees durable so that
+//! the WAL can be trimmed.
 //!
 //! ```text
 //! checkpoint(partition) ── freeze ── merge ── new root in memory ──┐
@@ -6,10 +7,9 @@
 //! drop ──────────────────────────────────────────────────────────-┘
 //! ```
 //!
-//! The owner of the partitions asks which checkpoints are [due](Engine::checkpoints_due), makes each of them with what
-//! it knows of the partition at that moment, and then flips. The log keeps a record until a durable flip replaces it. A
-//! flip waits until the log holds everything that its inventory refers to. So each of the two can be read after the
-//! other.
+//! The partition layer waits for checkpoints to be [due](Engine::checkpoints_due), flushes each partition along with
+//! its own current state, then commits. The WAL keeps a record until a durable checkpoint covers it, and a commit waits
+//! until everything its manifest refers to is durable in the WAL. The two are therefore always consistent.
 
 mod due;
 mod flip;
@@ -42,12 +42,13 @@ use std::{
     task::Waker,
 };
 
-/// Merges flip by themselves when they have given up the pages in use divided by this, and the file would have to grow.
+/// Flushes trigger a checkpoint commit once they have released 1/N of the pages in use and the file would otherwise
+/// grow.
 const GIVEN_UP_PART: u64 = 8;
-/// Number of a table's entries that are freed between two looks at the clock.
+/// Memtable entries freed between clock checks.
 const FREED_AT_ONCE: usize = 64;
 
-/// A checkpoint could not be made; nothing has changed.
+/// A checkpoint failed; nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
     /// The partition is not here, or was dropped or replaced during the checkpoint.
@@ -56,29 +57,29 @@ pub enum CheckpointError {
         /// The partition.
         id: PartitionId,
     },
-    /// Another checkpoint of the partition is under way, or it is part of one that has not been
+    /// Another checkpoint of the partition is in progress, or it still shares its parent's tree, which has not been
     /// [cut](crate::Engine::cut) yet.
     #[error("partition {id} is already being checkpointed")]
     UnderWay {
         /// The partition.
         id: PartitionId,
     },
-    /// Too many states of the table are pinned.
+    /// Too many memtable snapshots are pinned.
     #[error(transparent)]
     Pinned(#[from] TooManyFrozen),
     /// The old tree could not be read, or the new one could not be written.
     #[error(transparent)]
     Tree(#[from] TreeError),
-    /// The page file takes no more data, for now or for good.
+    /// The page file is full or has failed.
     #[error(transparent)]
     Space(#[from] SpaceError),
-    /// The log has stopped.
+    /// The WAL has stopped.
     #[error(transparent)]
     Log(#[from] WalFailed),
 }
 
 impl CheckpointError {
-    /// Whether the cause is that the page file has no room for now.
+    /// Whether the page file is temporarily out of space.
     fn is_for_room(&self) -> bool {
         let (CheckpointError::Space(space) | CheckpointError::Tree(TreeError::Space(space))) = self else {
             return false;
@@ -86,7 +87,7 @@ impl CheckpointError {
         matches!(space, SpaceError::Full { .. })
     }
 
-    /// The cause, if it is a page that cannot be read, or is not what it should be.
+    /// The cause, if it is an unreadable or corrupt page.
     pub(super) fn unreadable(&self) -> Option<&TreeError> {
         match self {
             CheckpointError::Tree(error @ (TreeError::Page(_) | TreeError::Malformed { .. })) => Some(error),
@@ -95,42 +96,42 @@ impl CheckpointError {
     }
 }
 
-/// What checkpoints have done, since the start.
+/// Flush and checkpoint counters since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MergeCounts {
-    /// Merges whose tree replaced the previous one.
+    /// Flushes whose tree was installed.
     pub merges: u64,
-    /// Bytes of tables that these merges took in.
+    /// Memtable bytes flushed.
     pub table_bytes: u64,
-    /// Flips that were made durable.
+    /// Checkpoints committed.
     pub flips: u64,
-    /// Checkpoints and flips that failed; they are tried again.
+    /// Failed flushes and commits; they are retried.
     pub failed: u64,
-    /// Merges that ended at a mark.
+    /// Flushes that ended at a consistency point.
     pub marks: u64,
-    /// Marks that were passed over: no merge has ended or will end there.
+    /// Skipped consistency points: no flush has ended or will end there.
     pub marks_passed: u64,
-    /// Inner pages that could not be read when their tree was given up. The pages below them stay allocated.
+    /// Inner pages that were unreadable when their tree was freed. The pages below them leak.
     pub unreleased: u64,
 }
 
-/// Work of checkpoints that is under way.
+/// State of in-progress checkpoint work.
 pub(super) struct Upkeep<D: Disk, R: Runtime> {
-    /// Merges that wait for a flip: their pages, and the part of the log that they replace.
+    /// Flushes awaiting a checkpoint commit: their pages and the WAL range they cover.
     finished: RefCell<Vec<Finished<D, R>>>,
-    /// Parts of the log that are no longer needed once the next flip is durable.
+    /// WAL ranges to release once the next checkpoint is durable.
     trims: RefCell<Vec<Trim>>,
-    /// The flip under way. There is only one at a time; otherwise an older inventory could replace a newer one.
+    /// The commit in progress. Commits are serialised, or an older manifest could replace a newer one.
     flipping: RefCell<Option<Detached<Result<(), CheckpointError>>>>,
-    /// Partitions with a mark that waits to be merged.
+    /// Partitions with a consistency point waiting to be flushed.
     marked: RefCell<VecDeque<PartitionId>>,
     /// Partitions whose reads have requested a flush to remove tombstones.
     requested: RefCell<Vec<PartitionId>>,
     owner: RefCell<Option<Waker>>,
-    /// There is something for a flip to write.
+    /// A checkpoint commit is needed.
     is_flip_wanted: Cell<bool>,
     counts: Cell<MergeCounts>,
-    /// The last merge found no room in the page file.
+    /// The last flush ran out of page file space.
     lacks_room: Cell<bool>,
     is_closed: Cell<bool>,
 }
@@ -165,24 +166,24 @@ pub(super) struct Trim {
     pub(super) logged_bytes: u64,
 }
 
-/// A merge under way: the state that it started from.
+/// The starting state of a flush in progress.
 struct Merging<D: Disk, R: Runtime> {
     of: Edition,
     frozen: Frozen,
     tree: Option<RootReference>,
-    /// The result of the merge before, if there was one.
+    /// The previous flush's manifest row, if any.
     replaced: Option<InventoryRow>,
-    /// Keeps the pages that the merge reads, even if the partition is dropped meanwhile.
+    /// Pins the pages that the flush reads, even if the partition is dropped.
     pin: Pin<D, R>,
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// The pace of a piece of background work that begins now.
+    /// Creates a pacer for background work that starts now.
     pub(super) fn pace(&self, pressure: impl Fn() -> f64 + 'static) -> Pace<D, R> {
         Pace::new(self.inner.pages.disk().clone(), self.inner.runtime.clone(), Rc::new(pressure))
     }
 
-    /// How urgently merges are needed: the fuller of tables and log decides.
+    /// Flush urgency, set by the memtables or the WAL, whichever is fuller.
     pub(super) fn pressure(&self) -> f64 {
         let (partitions, log) = (self.inner.partitions.borrow(), self.inner.log.borrow());
         let of_log = pace::pressure(log.ring.live_count() as u64, log.ring.files_max() as u64);
@@ -190,9 +191,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         of_log.max(pace::pressure(bytes, budget))
     }
 
-    /// Merges into the tree what is applied at the moment of the call, together with what the owner knows of the
-    /// partition then. If there is a [mark](Self::mark) that has not been merged, the merge ends there instead. The
-    /// checkpoint counts once a [`flip`](Self::flip) is durable.
+    /// Flushes everything applied at the time of the call into the tree, along with the caller's partition state. If a
+    /// consistency point ([mark](Self::mark)) is pending, flushes only up to it. Durable after the next checkpoint
+    /// commit ([`flip`](Self::flip)).
     pub fn checkpoint(
         &self,
         id: PartitionId,
@@ -216,18 +217,18 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
     }
 
-    /// What follows a merge or a cut.
+    /// Follow-up work after a flush or physical split.
     pub(super) async fn after_merge(&self, merged: &Result<(), CheckpointError>) {
         self.count_failure(merged);
         self.inner.upkeep.lacks_room.set(merged.as_ref().is_err_and(CheckpointError::is_for_room));
         if merged.is_ok() && self.gives_up_much() {
-            // If it fails, the flip of the owner will say why.
+            // On failure, the caller's own commit reports the error.
             let _ = self.flip().await;
         }
     }
 
-    /// Whether merges since the last flip have given up so much that the next merge should write where that was, and
-    /// not make the file grow. A flip costs little beside such merges.
+    /// Whether flushes since the last commit have released enough pages that the next should reuse them rather than
+    /// grow the file. A commit is cheap compared with such flushes.
     fn gives_up_much(&self) -> bool {
         let finished = self.inner.upkeep.finished.borrow();
         let given_up: u64 = finished.iter().map(Finished::released_blocks).sum();
@@ -295,7 +296,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         Ok(())
     }
 
-    /// Replaces the previous tree with the new one, all at once. Returns the part of the table that is in the tree now.
+    /// Atomically installs the new tree. Returns the flushed part of the memtable.
     fn end_merge(
         &self,
         merging: Merging<D, R>,
@@ -312,7 +313,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         if partitions.get(id).is_some_and(|partition| of.is_in(partition)) {
             partitions.counted(id, |partition| partition.checkpointed(&table, checkpoint, mark));
         } else if partitions.merged_before_split(life, tree, &table, checkpoint) {
-            // Nobody compares a partition that was split.
+            // A partition that has been split gets no consistency check.
             mark = None;
         } else {
             return Err(CheckpointError::Gone { id });
@@ -329,26 +330,26 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         Ok(table)
     }
 
-    /// Gives up the pages of a tree, as far as they can be found.
+    /// Releases all reachable pages of a tree.
     pub(super) async fn release_tree(&self, batch: &mut Batch<D, R>, root: &RootReference) {
         let unread = tree::release(&self.inner.pages, batch, root).await;
         self.inner.upkeep.count(|counts| counts.unreleased += unread);
     }
 
     fn count_failure(&self, result: &Result<(), CheckpointError>) {
-        // A partition that went away is not a failure.
+        // A dropped partition is not a failure.
         let failed = !matches!(result, Ok(()) | Err(CheckpointError::Gone { .. }));
         self.inner.upkeep.count(|counts| counts.failed += u64::from(failed));
     }
 
-    /// What checkpoints have done.
+    /// Flush and checkpoint counters.
     pub fn merge_counts(&self) -> MergeCounts {
         self.inner.upkeep.counts.get()
     }
 }
 
 impl<D: Disk, R: Runtime> Merging<D, R> {
-    /// Whether the content was replaced as a whole since the last merge, so that nothing of that merge's tree is left.
+    /// Whether all data was replaced since the last flush, making that flush's whole tree obsolete.
     fn is_replacing(&self) -> bool {
         let old = self.replaced.as_ref().and_then(|replaced| replaced.root);
         old.is_some() && old != self.tree
@@ -356,32 +357,32 @@ impl<D: Disk, R: Runtime> Merging<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Upkeep<D, R> {
-    /// Whether the engine is closed, so that nobody should wait for more work.
+    /// Whether the engine is closed, so no more work will arrive.
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed.get()
     }
 
-    /// Whether the page file has no room for the content to be merged.
+    /// Whether the page file is too full to flush.
     pub(super) fn lacks_room(&self) -> bool {
         self.lacks_room.get()
     }
 
-    /// Lets the log release records once a flip is durable.
+    /// Schedules a WAL trim for after the next checkpoint commit.
     pub(super) fn add_trim(&self, trim: Trim) {
         self.trims.borrow_mut().push(trim);
     }
 
-    /// Adds a batch that waits for a flip.
+    /// Queues a batch for the next checkpoint commit.
     pub(super) fn add_finished(&self, finished: Finished<D, R>) {
         self.finished.borrow_mut().push(finished);
     }
 
-    /// Notes that there is something for a flip to write.
+    /// Requests a checkpoint commit.
     pub(super) fn want_flip(&self) {
         self.is_flip_wanted.set(true);
     }
 
-    /// Notes that a mark of a partition waits to be merged.
+    /// Queues a partition whose consistency point needs flushing.
     pub(super) fn add_marked(&self, id: PartitionId) {
         self.marked.borrow_mut().push_back(id);
     }
@@ -393,14 +394,14 @@ impl<D: Disk, R: Runtime> Upkeep<D, R> {
     }
 }
 
-/// Exists while a merge that makes room is under way.
+/// Guard held during a flush that frees space.
 pub(super) struct MakingRoom<D: Disk, R: Runtime> {
     engine: Engine<D, R>,
     pub(super) progress: Rc<Progress>,
 }
 
 impl<D: Disk, R: Runtime> MakingRoom<D, R> {
-    /// Begins to merge about this many items.
+    /// Starts a flush of about `items` items.
     pub(super) fn begin(engine: &Engine<D, R>, items: u64) -> Self {
         let progress = Progress::of(items);
         engine.inner.partitions.borrow_mut().begin_progress(&progress);
@@ -414,7 +415,7 @@ impl<D: Disk, R: Runtime> Drop for MakingRoom<D, R> {
     }
 }
 
-/// While this exists the partition is being merged, or cut. Dropping it ends that, however it went.
+/// Guard that marks a partition as being flushed or physically split.
 pub(super) struct UnderWay<D: Disk, R: Runtime> {
     pub(super) engine: Engine<D, R>,
     pub(super) id: PartitionId,
@@ -422,7 +423,7 @@ pub(super) struct UnderWay<D: Disk, R: Runtime> {
 }
 
 impl<D: Disk, R: Runtime> UnderWay<D, R> {
-    /// A page could not be read: other partitions are merged first, and this one is tried again later.
+    /// Backs off after an unreadable page: other partitions are flushed first and this one is retried later.
     fn hold_back(&self) {
         let until_ns = self.engine.inner.runtime.now_ns().saturating_add(STUCK_AGAIN_NS);
         let mut partitions = self.engine.inner.partitions.borrow_mut();
@@ -436,12 +437,12 @@ impl<D: Disk, R: Runtime> UnderWay<D, R> {
 impl<D: Disk, R: Runtime> Drop for UnderWay<D, R> {
     fn drop(&mut self) {
         self.engine.inner.partitions.borrow_mut().end_merge(self.id, self.life);
-        // Perhaps a cut has waited for this.
+        // A physical split may be waiting for this.
         self.engine.wake_upkeep();
     }
 }
 
-/// Frees entries of tables, a few at a time.
+/// Frees memtable entries in small batches.
 pub(super) async fn free_in_slices<D: Disk, R: Runtime>(
     mut entries: impl Iterator<Item = ()>,
     pace: &Pace<D, R>,
@@ -451,7 +452,7 @@ pub(super) async fn free_in_slices<D: Disk, R: Runtime>(
     }
 }
 
-/// Writes the owner's state into blocks of its own.
+/// Writes the partition layer's state to its own blocks.
 pub(super) async fn write_state<D: Disk, R: Runtime>(
     batch: &mut Batch<D, R>,
     state: &[u8],

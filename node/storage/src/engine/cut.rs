@@ -1,14 +1,14 @@
-//! Cuts partitions that a split has left whole on disk: each of those that share one gets pages of its own.
+//! Physical split (cut): gives each child partition that shares its parent's tree a tree of its own.
 //!
 //! ```text
 //! cut ── freeze all parts ── cut the tree ── merge each table into its piece ── new roots in memory ── flip
 //! ```
 //!
-//! Cutting the tree copies one path of it a split, whatever its size. Most of the work is to merge the table, and that
-//! goes at the pace of checkpoints. The flip puts the rows of the parts in the place of the whole one's. Until then
-//! nothing has changed on disk, and a start comes to the same parts again.
+//! Splitting the tree copies one root-to-leaf path per split, regardless of size. Most of the work is flushing the
+//! memtable, paced like any checkpoint. The checkpoint commit replaces the parent's manifest row with the children's.
+//! Until then nothing changes on disk, and recovery recreates the same children.
 //!
-//! A part may be split while it is cut out. Its children then share the pages that it gets.
+//! A child may itself be split meanwhile. Its children then share its new tree.
 
 use super::{
     Engine,
@@ -27,26 +27,26 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use std::rc::Rc;
 
-/// A partition that was split and is still whole on disk, and the partitions that share it.
+/// A parent partition awaiting its physical split, and the children that share its tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Uncut {
     /// The partition that was split.
     pub parent: PartitionId,
-    /// Those that share it, in the order of their keys.
+    /// The children, in key order.
     pub parts: Vec<PartitionId>,
 }
 
-/// A cut under way: the state that it started from.
+/// The starting state of a physical split in progress.
 struct Cutting<D: Disk, R: Runtime> {
     parent: PartitionId,
     life: u64,
     parts: Vec<Part>,
-    /// About how many items their tables have.
+    /// Approximate number of items in their memtables.
     items: u64,
     tree: Option<RootReference>,
-    /// The row in the inventory that those of the parts replace.
+    /// The manifest row that the children's rows replace.
     replaced: Option<InventoryRow>,
-    /// Keeps the pages that the cut reads, even if all parts are dropped meanwhile.
+    /// Pins the pages being read, even if all children are dropped.
     pin: Pin<D, R>,
 }
 
@@ -56,25 +56,22 @@ struct Part {
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// The partitions that were split and can be [cut](Self::cut) now, those first that were split first. While there
-    /// are any, [checkpoints are due](Self::checkpoints_due). One whose pages cannot be read is left out for some
-    /// seconds.
+    /// The partitions ready for a physical split ([cut](Self::cut)), oldest split first. While there are any,
+    /// [checkpoints are due](Self::checkpoints_due). One with unreadable pages is skipped for a few seconds.
     pub fn uncut(&self) -> Vec<Uncut> {
         self.inner.partitions.borrow_mut().tell_uncut(self.inner.runtime.now_ns())
     }
 
-    /// Gives each part of a partition that was split pages of its own, with what is applied at the moment of the call.
-    /// `states` are what the owner knows of the parts then, in the order of [`Uncut::parts`]. That list must be of the
-    /// same moment: ask for it again before each cut. As with a checkpoint, the result counts once a
-    /// [`flip`](Self::flip) is durable.
+    /// Physically splits a partition: gives each child its own tree with everything applied at the time of the call.
+    /// `states` are the caller's states for the children, in the order of [`Uncut::parts`]. That list must be current,
+    /// so fetch it before each call. Durable after the next checkpoint commit ([`flip`](Self::flip)).
     ///
     /// # Errors
-    /// Nothing has changed. If the parts are not those of which the owner knows, or something else is under way with
-    /// one of them, that is [`CheckpointError::UnderWay`]. If one of them was dropped meanwhile, it is
-    /// [`CheckpointError::Gone`].
+    /// Nothing has changed. [`CheckpointError::UnderWay`] if the list is stale or a child is busy;
+    /// [`CheckpointError::Gone`] if a child was dropped meanwhile.
     ///
     /// # Panics
-    /// If there is not one state for each part.
+    /// If there is not one state per child.
     pub fn cut(
         &self,
         parent: PartitionId,
@@ -89,7 +86,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         async move {
             let (cutting, whole, _parts) = begun?;
             let (engine, life) = (&whole.engine, whole.life);
-            // The parent is gone, so work on the shared tree is attributed to its first part.
+            // The parent is gone, so work on the shared tree is attributed to its first child.
             let cut = attributed(cutting.parts[0].of.id, engine.carry_out(cutting)).await;
             if cut.as_ref().is_err_and(|error| error.unreadable().is_some()) {
                 let until_ns = engine.inner.runtime.now_ns().saturating_add(STUCK_AGAIN_NS);
@@ -155,7 +152,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
         drop(room);
         if let Some(replaced) = &cutting.replaced {
-            // The content may have been replaced as a whole since that row was written.
+            // All data may have been replaced since that row was written.
             if let Some(old) = replaced.root.filter(|old| Some(*old) != cutting.tree) {
                 self.release_tree(&mut batch, &old).await;
             }
@@ -169,7 +166,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         Ok(())
     }
 
-    /// Gives the parts their trees, all at once. Returns what of their tables is in these now.
+    /// Atomically installs the children's trees. Returns the flushed parts of their memtables.
     fn end_cut(
         &self,
         cutting: Cutting<D, R>,

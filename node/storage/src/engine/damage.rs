@@ -1,10 +1,9 @@
-//! Damage: a partition whose copy on this shard is not whole must be copied again, completely, from another replica.
+//! Corruption tracking. A corrupt replica must be rebuilt in full from another replica.
 //!
-//! A read, a merge or a scrub that meets damage notes it here. The owner of the partition is told once, and replaces
-//! the damaged content with [other content](super::install), which makes the partition whole again. Until then
-//! everything that can be read is read, and nothing else is refused.
+//! Reads, flushes and scrubs record corruption here. The partition layer is notified once and repairs the replica by
+//! installing [other content](super::install). Until then, only access to the corrupt data fails.
 //!
-//! This module does not know where to get a whole copy.
+//! Finding an intact replica is the caller's job.
 
 use super::Engine;
 use crate::{
@@ -18,31 +17,29 @@ use std::{
     task::{Poll, Waker},
 };
 
-/// What is wrong with the copy of a partition.
+/// How a replica is corrupt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// A page of its tree cannot be read, or is not what it should be. Its log is whole, and so is everything that this
-    /// replica has promised.
+    /// A tree page is unreadable or corrupt. The replica's log and promises are intact.
     #[error(transparent)]
     Page(#[from] Fault),
-    /// Records of its log were lost, and with them entries that this replica has acknowledged, or its promises.
-    /// Whatever replaces the copy must count as a different replica.
+    /// WAL records were lost, including acknowledged entries or promises. The replacement must have a new replica
+    /// identity.
     #[error("lost: {0}")]
     Log(Missing),
-    /// Every page is as it was written, but the content differs from that of most replicas.
+    /// All pages are intact, but the data differs from that of the majority of replicas.
     #[error("the data differs from the majority of replicas")]
     Differs,
 }
 
-/// Damaged partitions whose owner has not been told yet.
+/// Corrupt partitions not yet reported to the partition layer.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     partitions: Vec<PartitionId>,
     mender: Option<Waker>,
 }
 
-/// Identifies the content that is being read or merged. When the content is replaced as a whole, it becomes another
-/// edition.
+/// Identifies the version of a partition's data being read or flushed. Changes when all data is replaced.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Edition {
     pub(super) id: PartitionId,
@@ -63,19 +60,19 @@ impl Edition {
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// The damage of a partition's copy, as far as it has been noticed.
+    /// The corruption detected in a replica, if any.
     pub fn damage(&self, id: PartitionId) -> Option<Damage> {
         let partitions = self.inner.partitions.borrow();
         let partition = partitions.get(id)?;
         partition.found.missing().map(Damage::Log).or_else(|| partition.content.damage().cloned())
     }
 
-    /// The owner reports that the partition's content differs from that of most replicas.
+    /// Records that the replica's data differs from the majority's.
     pub fn found_different(&self, id: PartitionId) {
         self.found_damaged(id, Damage::Differs);
     }
 
-    /// Notes damage of the content that a partition has now.
+    /// Records corruption in a partition's current data.
     pub(super) fn found_damaged(&self, id: PartitionId, damage: Damage) {
         let edition = self.inner.partitions.borrow().get(id).map(|partition| Edition::of(id, partition));
         if let Some(edition) = edition {
@@ -83,8 +80,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
     }
 
-    /// Resolves with the partitions found damaged since the last call resolved. Resolves with `None` once the engine is
-    /// closed.
+    /// Resolves with the partitions found corrupt since the last call, or `None` once the engine is closed.
     pub async fn damaged(&self) -> Option<Vec<PartitionId>> {
         poll_fn(|context| {
             if self.inner.upkeep.is_closed() {
@@ -100,15 +96,15 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         .await
     }
 
-    /// Notes that a page of a tree could not be read.
+    /// Records an unreadable tree page.
     pub(super) fn meet(&self, edition: Edition, error: &TreeError) {
-        // If the page file takes no more data, that is no damage to its content.
+        // A page file that rejects writes is not corrupt.
         if let TreeError::Page(_) | TreeError::Malformed { .. } = error {
             self.note_damage(edition, || Fault::from(error.clone()).into());
         }
     }
 
-    /// Notes damage, unless the damaged content has been replaced.
+    /// Records corruption, unless the affected data has since been replaced.
     pub(super) fn note_damage(&self, edition: Edition, damage: impl FnOnce() -> Damage) {
         let mut partitions = self.inner.partitions.borrow_mut();
         let present = partitions.get_mut(edition.id).filter(|partition| edition.is_in(partition));
@@ -119,7 +115,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
     }
 
-    /// Wakes the task that waits for damage.
+    /// Wakes the repair task.
     pub(super) fn wake_mender(&self) {
         self.inner.found.borrow_mut().mender.take().into_iter().for_each(Waker::wake);
     }

@@ -1,13 +1,13 @@
-//! Reads the log once more, in order, for somebody who keeps it elsewhere.
+//! WAL tailing, for the archiver.
 //!
 //! ```text
 //! oldest ── … ── held from here ── … ── read up to here ── … ── last durable frame
 //! ```
 //!
-//! What a reader has not dealt with yet it may hold. The log stays for it as long as all of the log is short: merges are
-//! due later than that, so a reader that stands still makes nobody hurry, and nobody is refused for it.
+//! The reader may retain frames it has not processed, but only while the whole WAL stays below a limit. Flushes become
+//! due only above that limit, so a stalled reader neither speeds up flushes nor causes rejected writes.
 //!
-//! A reader that keeps up may have the newest records kept in memory (`wal::fresh`), and needs no disk then.
+//! A reader that keeps up can be served from an in-memory buffer (`wal::fresh`) without disk reads.
 
 use super::Engine;
 use super::frames::{Frames, Records};
@@ -17,41 +17,39 @@ use crate::wal::record::RecordView;
 use evenkeel_host::{Disk, Runtime};
 use std::future::poll_fn;
 
-/// How far the log was read.
+/// How far the WAL was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogRead {
-    /// Everything before this frame was shown.
+    /// All frames before this one were visited.
     Upto(u64),
-    /// Frames before this one are gone or damaged; whatever was shown before them is complete.
+    /// Frames just before this one are trimmed or corrupt; the records visited before the gap are complete.
     Broken(u64),
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// The frame behind the last durable one.
+    /// The frame after the last durable one.
     pub fn next_frame(&self) -> u64 {
         self.inner.log.borrow().commits.durable() + 1
     }
 
-    /// About how long the log is from a frame on. If the frame is gone, that is all of the log.
+    /// Approximate WAL bytes from `frame` on; the whole WAL if that frame is trimmed.
     pub fn log_bytes_from(&self, frame: u64) -> u64 {
         let log = self.inner.log.borrow();
         log.ring.bytes_from(frame).unwrap_or_else(|| log.ring.bytes_used())
     }
 
-    /// From now on up to so many bytes of the newest records stay in memory until they are read. As much again is taken
-    /// for what is being read.
+    /// Buffers up to `bytes_max` of the newest records in memory until read. The batch being read takes as much again.
     pub fn keep_fresh(&self, bytes_max: usize) {
         self.inner.log.borrow_mut().fresh = Fresh::new(bytes_max);
     }
 
-    /// Resolves when it is time to read what is [kept in memory](Self::keep_fresh); never if nothing is.
+    /// Resolves when the records [kept in memory](Self::keep_fresh) should be read; never if buffering is off.
     pub async fn until_fresh(&self) {
         poll_fn(|context| self.inner.log.borrow_mut().fresh.poll_enough(context)).await;
     }
 
-    /// Shows the records of durable frames from one on, in order, until about `bytes_max` were read. It pauses as merges
-    /// do. With 0 it begins with the oldest frame of the log. `visit` also gets the frame of each record. If the engine is
-    /// closed meanwhile, it ends where it is.
+    /// Visits the records of durable frames in order, from the given frame (0 for the oldest), for about `bytes_max`
+    /// bytes. Paced like a flush. `visit` also receives each record's frame. Stops early if the engine closes.
     pub async fn read_log(
         &self,
         from: u64,
@@ -94,7 +92,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             }
             pace.breathe().await;
         }
-        // Behind `end` there is at most a frame without records.
+        // At most an empty frame follows `end`.
         LogRead::Upto(if frames.next() == end { next } else { frames.next() })
     }
 
@@ -116,15 +114,15 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         LogRead::Upto(next)
     }
 
-    /// A frame cannot be read: the walk goes on at the next one whose place is noted, or at `next`.
+    /// Skips an unreadable frame: resumes at the next indexed frame, or at `next`.
     fn broken_at(&self, frame: u64, next: u64) -> LogRead {
         let noted = self.inner.log.borrow().ring.index().behind(frame);
         LogRead::Broken(noted.map_or(next, |noted| noted.min(next)))
     }
 
-    /// The log from this frame on stays, as long as all of it takes no more than
-    /// [`EngineConfig::held_log_bytes`](super::EngineConfig::held_log_bytes). After an opening all of it is held. On a full
-    /// disk nothing is.
+    /// Retains the WAL from this frame on, while its total size is within
+    /// [`EngineConfig::held_log_bytes`](super::EngineConfig::held_log_bytes). After open, all of it is retained; on a
+    /// full disk, none.
     pub fn hold_log(&self, from: u64) {
         self.inner.log.borrow_mut().hold_from(from);
     }

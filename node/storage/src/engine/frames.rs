@@ -1,5 +1,4 @@
-//! Reads frames of the log once more, while it goes on. Those that the log no longer needs remain readable until their
-//! file is written over.
+//! Reads frames back from the live WAL. Released frames stay readable until their file is overwritten.
 
 use super::{Engine, scrub::frame_at};
 use crate::wal::{
@@ -11,7 +10,7 @@ use crate::wal::{
 };
 use evenkeel_host::{Disk, Runtime};
 
-/// A walk from frame to frame.
+/// A cursor over WAL frames.
 pub(super) struct Frames<D: Disk, R: Runtime> {
     engine: Engine<D, R>,
     reader: Reader<D>,
@@ -25,8 +24,7 @@ pub(super) struct Frames<D: Disk, R: Runtime> {
 pub(super) struct Records<'a>(pub(super) &'a [u8]);
 
 impl<D: Disk, R: Runtime> Frames<D, R> {
-    /// Begins with this frame, or with the last one before it whose place is noted. `None` if both are gone. The disk is
-    /// read `read_bytes` at a time.
+    /// Starts at the last indexed frame at or before `frame`; `None` if it is gone. Reads `read_bytes` at a time.
     pub(super) fn before(engine: &Engine<D, R>, frame: u64, read_bytes: usize) -> Option<Self> {
         let FramePlace { frame: next, segment, offset } = engine.noted_place(frame)?;
         let segment = engine.readable_segment(segment)?;
@@ -40,9 +38,9 @@ impl<D: Disk, R: Runtime> Frames<D, R> {
         self.next
     }
 
-    /// Passes the next frame; yields its length in bytes and its records. `None` if it is gone or damaged.
+    /// Advances over the next frame, returning its length in bytes and its records. `None` if it is gone or corrupt.
     pub(super) async fn pass(&mut self) -> Option<(u64, Records<'_>)> {
-        // The first frame of each segment is noted.
+        // The first frame of each segment is indexed.
         let noted = self.engine.noted_place(self.next).filter(|place| place.frame == self.next);
         if let Some(FramePlace { segment, offset, .. }) = noted {
             (self.segment, self.offset) = (self.engine.readable_segment(segment)?, offset);
@@ -71,7 +69,7 @@ impl<'a> Iterator for Records<'a> {
             return None;
         }
         let read = read_record(bytes);
-        // Nothing is found behind a record that cannot be read.
+        // An unreadable record ends the iteration.
         self.0 = match read {
             Ok((_, taken)) => &bytes[taken..],
             Err(_) => &[],
@@ -81,7 +79,7 @@ impl<'a> Iterator for Records<'a> {
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// The last place noted of a frame that is not behind this one.
+    /// The location of the last indexed frame at or before `frame`.
     fn noted_place(&self, frame: u64) -> Option<FramePlace> {
         self.inner.log.borrow().ring.index().before(frame)
     }

@@ -1,17 +1,16 @@
-//! Freezing fixes the state of a partition that its next merge ends with.
+//! Freezing fixes the state that a partition's next flush will write.
 //!
 //! ```text
 //! apply … ── mark ── freeze ── apply … ──────────────► the next merge ends at the mark
 //! apply …                            ── checkpoint ──► or, without one, where the partition is
 //! ```
 //!
-//! A merge normally ends with the state that its partition has when the merge begins. An owner can instead mark in
-//! advance where the next merge must end. Replicas that mark the same slots have trees of the same content there, merge
-//! by merge, whatever other merges their memory forces on them. Their hashes can then be compared at no cost. A mark
-//! freezes the state at once, even while a merge is under way, and is merged next. A further mark before that merge is
-//! passed over, and so is one that a restart finds in the log.
+//! A flush normally writes the state at its start. The caller can instead set a consistency point (mark) at which the
+//! next flush must end. Replicas that mark the same slot get trees with equal contents there, whatever other flushes
+//! memory pressure forces, so their hashes can be compared for free. A mark freezes the state immediately, even during
+//! a flush, and is flushed next. Further marks before that flush are skipped, as are marks found during WAL replay.
 //!
-//! This module does not know why a slot is marked, or who compares.
+//! The caller chooses the slots and compares the hashes.
 
 use super::{Engine, Isolation, checkpoint::CheckpointError, logging::move_pending};
 use crate::{
@@ -25,7 +24,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot};
 use std::rc::Rc;
 
-/// A mark at which a merge has ended, and what the partition held there.
+/// A flushed consistency point and the partition's content hash there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mark {
     /// The last slot in the tree.
@@ -34,29 +33,29 @@ pub struct Mark {
     pub content_hash: u128,
 }
 
-/// A state that a merge begins with.
+/// The input state of a flush.
 #[derive(Debug)]
 pub(crate) struct Frozen {
     pub(crate) table: Pinned,
     pub(super) table_bytes: u64,
-    /// The future row of the inventory, without tree and state.
+    /// The future manifest row, without tree and state.
     pub(super) checkpoint: InventoryRow,
-    /// Frame of the entries that were written once more; it must be durable first.
+    /// The frame of the rewritten pending entries, which must be durable first.
     pub(super) moved_frame: u64,
     pub(super) logged_bytes: u64,
-    /// The owner's state.
+    /// The caller's partition state.
     pub(super) state: Rc<[u8]>,
     pub(super) is_mark: bool,
     pub(super) isolation: Isolation,
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Makes the next merge of a partition end with what is applied now, and with what its owner knows of it now. That
-    /// merge is due at once.
+    /// Sets a consistency point: the partition's next flush, due immediately, ends at the currently applied slot with
+    /// `state`.
     ///
     /// # Errors
-    /// The mark is passed over: another mark has not been merged yet, the partition is still being made, it is part of
-    /// one that has not been [cut](Self::cut) yet, or too many states of its table are pinned.
+    /// The point is skipped: an earlier one is not flushed yet, the partition is sealed or awaits its physical split
+    /// ([cut](Self::cut)), or too many memtable snapshots are pinned.
     pub fn mark(&self, id: PartitionId, state: &[u8]) -> Result<(), CheckpointError> {
         let marked = self.freeze_at_mark(id, state);
         match &marked {
@@ -82,24 +81,24 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         marked.unwrap_or(Err(CheckpointError::Gone { id }))
     }
 
-    /// Counts a mark that its owner has passed over.
+    /// Counts a consistency point that the caller skipped.
     pub fn pass_mark(&self) {
         self.inner.upkeep.count(|counts| counts.marks_passed += 1);
     }
 
-    /// The last mark at which a merge of the partition has ended, since the start.
+    /// The partition's last flushed consistency point since startup.
     pub fn last_mark(&self, id: PartitionId) -> Option<Mark> {
         self.inner.partitions.borrow().get(id)?.content.last_mark()
     }
 
-    /// Whether a merge that may end at a mark is due or under way for the partition.
+    /// Whether a flush that may end at a consistency point is due or in progress.
     pub fn may_reach_mark(&self, id: PartitionId) -> bool {
         let partitions = self.inner.partitions.borrow();
         let may = |content: &Content| content.is_marked() || content.is_merging();
         partitions.get(id).is_some_and(|partition| may(&partition.content))
     }
 
-    /// The state that a merge of a partition beginning now ends with: that of its unmerged mark, if there is one.
+    /// The state that a flush starting now would write: the pending consistency point's, if any.
     pub(super) fn frozen(
         &self,
         log: &mut Log<D>,
@@ -117,7 +116,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 }
 
-/// The state of a partition now.
+/// Freezes a partition's current state.
 pub(super) fn freeze<D: Disk>(
     log: &mut Log<D>,
     id: PartitionId,

@@ -1,11 +1,10 @@
-//! Entries that a shard keeps because others need them.
+//! Entries retained for other replicas.
 //!
-//! A partition that keeps only its log has nothing else: each entry stays in memory and in the log until it is
-//! [applied](Engine::apply), which lets it go. Those that wait for long are written once more, so that the log can go
-//! round. A partition with content keeps the segments of such entries until merges are due to make room in the log: its
-//! tree holds them too.
+//! A log replica keeps each entry in memory and in the WAL until it is [applied](Engine::apply), which discards it.
+//! Long-lived entries are rewritten so that WAL segments can be recycled. A storage replica retains the segments only
+//! until WAL pressure makes flushes due, since its tree has the data too.
 //!
-//! This module does not know who needs them.
+//! The caller decides which entries are needed.
 
 use super::{Engine, Position};
 use crate::{pace, partition::Partition, wal::log::Log};
@@ -13,8 +12,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot};
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Keeps the log of a partition with content from behind a slot on, as long as there is room; `None` keeps only
-    /// what this shard needs.
+    /// Retains a storage replica's log after `slot` while space allows; `None` keeps only what this shard needs.
     pub fn hold_behind(&self, id: PartitionId, slot: Option<Slot>) {
         if let Some(partition) = self.inner.partitions.borrow_mut().get_mut(id) {
             partition.tail.hold_behind(slot);
@@ -22,8 +20,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.wake_upkeep();
     }
 
-    /// How much memory the entries take that wait in a partition that keeps only its log, and how much they should take
-    /// at most. Small entries count for far more than their bytes: after a start, consensus must tell others of each.
+    /// Memory used by a log replica's retained entries, and its soft limit. Small entries are charged far more than
+    /// their size, because consensus must report each to its peers after a restart.
     pub fn waiting(&self, id: PartitionId) -> (u64, u64) {
         let partitions = self.inner.partitions.borrow();
         let log_max = self.inner.log.borrow().config().wal_bytes_max;
@@ -31,15 +29,15 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         (bytes, partitions.waiting_max(log_max))
     }
 
-    /// The last applied entry of a partition; the beginning if it is not here.
+    /// A partition's last applied position; the log's start if the partition is unknown.
     pub fn applied(&self, id: PartitionId) -> Position {
         let partitions = self.inner.partitions.borrow();
         partitions.get(id).map_or(Position::default(), |partition| partition.tail.applied())
     }
 }
 
-/// The oldest segment that stays for a partition that itself needs those from `segment` on. Nothing stays for others
-/// once merges are due: they would hurry, and make no room.
+/// The oldest segment to retain for a partition that itself needs `segment` onwards. Nothing is retained for other
+/// replicas once flushes are due, or they would speed up without freeing space.
 pub(super) fn kept_from<D: Disk>(log: &Log<D>, partition: &Partition, segment: u32) -> u32 {
     let is_due = log.ring.live_count() as u64 > pace::due(log.ring.files_max() as u64);
     let held = partition.tail.held_segment().filter(|_| !is_due);

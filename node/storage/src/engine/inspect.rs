@@ -1,12 +1,11 @@
-//! An offline look at the files of a shard: what is there, and whether every byte that counts is right.
+//! Offline inspection and verification of a shard's files.
 //!
-//! It reads what a start reads, with the same functions, and also every page of every tree. It begins no
-//! segment and repairs no copy. The disk that it is given takes no writes, so those that a start would make
-//! are lost.
+//! It reads what recovery reads, with the same code, plus every tree page. It opens no segment and repairs nothing: the
+//! disk it is given discards writes.
 //!
-//! Frames behind the end of the log are no fault if nothing says that they were durable: a start cuts them.
-//! A broken copy of the superblock is a fault, although a start writes it again: unless power was lost in
-//! the middle of a flip, something has changed what was written.
+//! Frames past the end of the WAL are not a fault unless they were recorded as durable; recovery truncates them. A bad
+//! superblock copy is a fault even though recovery rewrites it: unless power failed during a checkpoint commit, it
+//! indicates corruption.
 
 use super::open::{check_junction, describe, load};
 use super::types::Recovery;
@@ -31,32 +30,32 @@ const BYTES_MAX: u64 = 1 << 60;
 /// Pages are walked without use of the cache.
 const CACHE_BYTES: u64 = 1 << 20;
 
-/// What was found.
+/// The result of an inspection.
 #[derive(Debug)]
 pub struct Inspection {
     /// The cluster, node and shard that wrote the files.
     pub owner: Option<(ClusterId, NodeId, u32)>,
-    /// Number of the last durable flip of the page file.
+    /// Sequence of the last durable checkpoint.
     pub flip: u64,
     /// Blocks of the page file.
     pub blocks_total: u64,
     /// Which of them are in use.
     pub space: SpaceUsed,
-    /// Where the copies of the superblock are, in bytes.
+    /// Byte offsets of the superblock copies.
     pub superblock_offsets: [u64; 4],
-    /// Where the pieces of the inventory are, in bytes.
+    /// Byte offsets of the manifest pieces.
     pub inventory_offsets: Vec<u64>,
-    /// Blocks of the inventory.
+    /// Manifest size in blocks.
     pub inventory_blocks: u64,
-    /// The partitions of the inventory, and what a walk over their trees has seen.
+    /// The manifest's partitions, with the totals from walking their trees.
     pub inventory: Vec<(InventoryRow, Walked)>,
-    /// Size of a segment of the log in bytes; 0 if there is none.
+    /// WAL segment size in bytes; 0 if there is none.
     pub segment_bytes: u64,
-    /// Segments that hold the log, oldest first: their file, and their place in the order of the log.
+    /// Live WAL segments, oldest first: file and segment sequence.
     pub segments: Vec<(FileId, u32)>,
-    /// Segments that hold nothing needed.
+    /// Free segments.
     pub segments_free: usize,
-    /// What the log holds, if it can be read.
+    /// The WAL's contents, if readable.
     pub log: Option<Recovery>,
     /// All faults, each with file, offset and reason.
     pub faults: Vec<String>,
@@ -67,7 +66,7 @@ pub struct Inspection {
 pub enum Progress {
     /// This many bytes of a partition's pages were walked.
     Pages(PartitionId, u64),
-    /// The log is being read.
+    /// The WAL is being read.
     Log,
 }
 
@@ -172,7 +171,7 @@ pub(super) async fn segment_bytes<D: Disk>(disk: &D) -> Result<u64, OpenError> {
         .unwrap_or(0))
 }
 
-/// Reads the four copies; each one that is not whole is a fault.
+/// Reads the four superblock copies and reports each corrupt one.
 async fn look_at_superblock<D: Disk>(
     disk: &D,
     found: &mut Inspection,
@@ -226,7 +225,7 @@ impl OpenError {
     }
 }
 
-/// Looks at every page of a partition's tree.
+/// Verifies every page of a partition's tree.
 async fn walk<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     checkpoint: &InventoryRow,

@@ -1,17 +1,16 @@
-//! Replaces the content of a partition with a copy of what other replicas hold, as of a later slot.
+//! Snapshot installation: replaces a partition's data with another replica's snapshot at a later slot.
 //!
 //! ```text
 //! load_content ── prepare ── install: tree and log in memory, sealed ── flip ── durable ── the owner is told
 //!                (no merges from here on ──────────────────────────────────────────────────────────────►)
 //! ```
 //!
-//! The copy goes straight into pages, so it takes neither memory nor log, whatever its size. A flip makes it the
-//! partition's content: the flip's inventory has the new tree and slot, and everything that the log says of earlier
-//! slots is passed over. A crash leaves either the old content or all of the new. The partition takes no records until
-//! the flip is durable, and no checkpoint of it is made until its owner has been told: both must refer to the same
-//! slot.
+//! The snapshot is written straight to pages, bypassing memtable and WAL. A checkpoint commit installs it atomically:
+//! the manifest has the new tree and slot, and replay skips WAL records for earlier slots. The partition accepts no
+//! records until that is durable. It is not checkpointed until the caller has been notified, so that the tree and the
+//! caller's state refer to the same slot.
 //!
-//! This module does not know where the content comes from, or why the slot is chosen.
+//! The caller obtains the snapshot and ensures that its slot is chosen.
 
 use super::{
     Content, Engine, Position,
@@ -26,8 +25,7 @@ use crate::{
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot, Timestamp};
 
-/// Durable content that may replace that of a partition. No merge of the partition begins while this exists. Dropping
-/// it gives its pages back.
+/// A durable snapshot ready to install. Blocks flushes of the partition while it exists; dropping it frees its pages.
 pub struct Prepared<D: Disk, R: Runtime> {
     root: Option<RootReference>,
     state: Option<StateReference>,
@@ -35,18 +33,18 @@ pub struct Prepared<D: Disk, R: Runtime> {
     under_way: UnderWay<D, R>,
 }
 
-/// Content that has replaced that of a partition. No checkpoint of the partition is made while this exists.
+/// An installed snapshot. Blocks checkpoints of the partition while it exists.
 pub struct Installed<D: Disk, R: Runtime> {
     under_way: UnderWay<D, R>,
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Prepares content for a partition, together with what its owner will know then. This does all the slow work. It
-    /// waits for a merge that is under way.
+    /// Prepares a snapshot and the caller's matching state for installation. Does all the slow work, and waits for any
+    /// flush in progress.
     ///
     /// # Errors
-    /// The partition is not here, or the page file takes no more data. Nothing has changed. If an earlier partition of
-    /// this id was split and has not been [cut](Self::cut), that is [`CheckpointError::UnderWay`].
+    /// The partition is unknown, or the page file is full or has failed. [`CheckpointError::UnderWay`] if an earlier
+    /// partition with this id awaits its physical split ([cut](Self::cut)). Nothing has changed.
     pub async fn prepare(
         &self,
         id: PartitionId,
@@ -68,7 +66,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         Ok(Prepared { root, state, finished, under_way })
     }
 
-    /// Waits until no merge of a partition is under way, and prevents new ones. Returns the result of the last merge.
+    /// Waits for a partition's running flush and blocks new ones. Returns the last flush's manifest row.
     async fn hold_merges(
         &self,
         id: PartitionId,
@@ -92,15 +90,15 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Prepared<D, R> {
-    /// Replaces the partition's content at once, as of `base`. The partition is applied up to there, and its log keeps
-    /// only what continues `base`. `timestamp` is the greatest one up to there. The partition takes no records before
+    /// Replaces the partition's data with the snapshot at `base`, which becomes the applied position. Only log entries
+    /// that chain to `base` are kept. `timestamp` is the highest up to `base`. The partition accepts no records until
     /// the change is [durable](Installed::until_durable).
     ///
     /// # Errors
-    /// The partition was dropped meanwhile, or the log has stopped. Nothing has changed.
+    /// The partition was dropped, or the WAL has stopped. Nothing has changed.
     ///
     /// # Panics
-    /// If the partition has applied less than `base`, or `base` is the beginning of all logs.
+    /// If the partition has applied past `base`, or `base` is slot 0.
     pub fn install(self, base: Position, timestamp: Timestamp) -> Result<Installed<D, R>, CheckpointError> {
         let Prepared { root, state, finished, mut under_way } = self;
         let (engine, id) = (under_way.engine.clone(), under_way.id);
@@ -113,7 +111,7 @@ impl<D: Disk, R: Runtime> Prepared<D, R> {
         let present = present.ok_or(CheckpointError::Gone { id })?;
         assert!(base.slot >= present.tail.applied().slot.max(Slot(1)), "content never goes back");
         let logged_bytes = present.tail.logged_bytes();
-        // All records so far are now before the next frame. Of these only the ones that continue the base stay.
+        // All existing records now precede the next frame. Only those that chain to the base stay valid.
         log.end_frame();
         let frame = log.newest_frame();
         let (mut segment, mut moved_frame) = (0, 0);
@@ -136,10 +134,10 @@ impl<D: Disk, R: Runtime> Prepared<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Installed<D, R> {
-    /// Resolves when a flip has made the content durable, or the partition was dropped.
+    /// Resolves when a checkpoint has made the snapshot durable, or the partition is dropped.
     ///
     /// # Errors
-    /// A flip failed. The content is in place and the partition is sealed; the call may be repeated.
+    /// The commit failed. The snapshot is in place and the partition stays sealed; the call may be retried.
     pub async fn until_durable(&self) -> Result<(), CheckpointError> {
         let UnderWay { engine, id, life } = &self.under_way;
         if engine.inner.runtime.errs(mistakes::INSTALLED_UNFLIPPED) {

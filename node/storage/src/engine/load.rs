@@ -1,8 +1,8 @@
-//! Bulk load: content that comes in key order, straight into pages.
+//! Bulk load: writes sorted items straight to pages, bypassing WAL and memtable.
 //!
-//! Neither log nor tables see the items. The content becomes that of a new partition ([`Engine::load`]) or replaces
-//! that of an existing one ([`Prepared::install`](super::Prepared::install)). Either is done by a flip: completely or
-//! not at all. Before the flip nobody can see the content, and a crash leaves free blocks.
+//! The result becomes a new partition ([`Engine::load`]) or replaces an existing one's data
+//! ([`Prepared::install`](super::Prepared::install)), atomically with a checkpoint commit. Until then it is invisible,
+//! and a crash leaves its blocks free.
 
 use super::{Engine, KeyAndImage, Position, checkpoint::CheckpointError, checkpoint::write_state};
 use crate::{
@@ -18,15 +18,15 @@ const LOAD_PRESSURE: f64 = 2.0 / 3.0;
 /// A partition to be loaded.
 #[derive(Clone, Copy, Debug)]
 pub struct NewPartition<'a> {
-    /// Which one.
+    /// The partition id.
     pub id: PartitionId,
-    /// Its life.
+    /// Its generation.
     pub generation: Generation,
-    /// The owner's description of the partition.
+    /// The caller's description of the partition.
     pub meta: &'a [u8],
-    /// The owner's state as of the base, handed back by recovery.
+    /// The caller's state at the base, returned by recovery.
     pub state: &'a [u8],
-    /// The entry that the content includes last: the log continues behind it.
+    /// The last entry included in the data; the log continues after it.
     pub base: Position,
     /// The greatest timestamp up to there.
     pub timestamp: Timestamp,
@@ -34,7 +34,7 @@ pub struct NewPartition<'a> {
     pub promised: Ballot,
 }
 
-/// Items in a tree that belongs to no partition yet. Dropping it gives its pages back.
+/// A loaded tree that belongs to no partition yet. Dropping it frees its pages.
 pub struct Content<D: Disk, R: Runtime> {
     pub(super) batch: Batch<D, R>,
     pub(super) root: Option<RootReference>,
@@ -49,28 +49,28 @@ pub enum LoadError {
         /// The id.
         id: PartitionId,
     },
-    /// A key does not follow the one before it.
+    /// Keys are not in ascending order.
     #[error("key {} is not greater than the previous key", key.escape_ascii())]
     OutOfOrder {
         /// The key.
         key: Box<[u8]>,
     },
-    /// The page file takes no more data.
+    /// The page file is full or has failed.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
-    /// The partition exists, but the flip failed: it stays sealed until the next flip is durable.
+    /// The partition exists, but the checkpoint commit failed. It stays sealed until the next one is durable.
     #[error("the load of partition {id} is not durable yet: {reason}")]
     NotDurable {
         /// The partition.
         id: PartitionId,
-        /// Why the flip failed.
+        /// Why the commit failed.
         reason: CheckpointError,
     },
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Makes a partition of the items that `next` yields in rising key order. It is durable when the call returns; before
-    /// `next` has yielded the last one, dropping the future leaves nothing behind. The load pauses as merges do.
+    /// Creates a partition from the items that `next` yields in ascending key order; durable on return. Cancelling
+    /// before the last item leaves nothing behind. Paced like a flush.
     ///
     /// # Errors
     /// See [`LoadError`].
@@ -84,8 +84,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.create_loaded(partition, content).await
     }
 
-    /// Makes a partition of content that is [loaded](Self::load_content). It is durable when the call returns. If that is
-    /// dropped, the partition may come to be all the same.
+    /// Creates a partition from a [loaded](Self::load_content) tree; durable on return. It may be created even if the
+    /// future is dropped.
     ///
     /// # Errors
     /// See [`LoadError`].
@@ -99,7 +99,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let state = write_state(&mut batch, state).await.map_err(CheckpointError::from)?;
         let finished = batch.finish().await.map_err(CheckpointError::from)?;
         self.check_absent(id)?;
-        // No record of the log belongs to it yet.
+        // It has no WAL records yet.
         let log = {
             let log = self.inner.log.borrow();
             LogPosition { segment: log.ring.current(), frame: log.newest_frame() }
@@ -123,11 +123,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.flip().await.map_err(|reason| LoadError::NotDurable { id, reason })
     }
 
-    /// Writes the items that `next` yields in rising key order, for a partition. It pauses as merges do, but for half
-    /// of the time at most, because somebody waits for it.
+    /// Builds a tree from the items that `next` yields in ascending key order. Paced like a flush, but pauses at most
+    /// half the time, since the caller is waiting.
     ///
     /// # Errors
-    /// A key is out of order, or the page file takes no more data.
+    /// A key is out of order, or the page file is full or has failed.
     pub async fn load_content(
         &self,
         id: PartitionId,

@@ -1,8 +1,7 @@
-//! The interface by which the owner of a partition's log writes entries and has them applied.
+//! The engine's interface for appending and applying log entries.
 //!
-//! Records are taken in the order of the calls. [`Engine::admits`] decides whether an entry is let in, before anything
-//! is promised about it. What consensus decides to write after that is written, unless the log is full to its last
-//! block or has stopped.
+//! Records are written in call order. [`Engine::admits`] does admission control before consensus commits to an entry.
+//! After that, writes fail only if the WAL is completely full or has stopped.
 
 use super::{Engine, Entry, Operation, Position, control_record};
 use crate::{
@@ -22,11 +21,11 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Ballot, Generation, PartitionId, Slot, Timestamp};
 use std::ops::ControlFlow;
 
-/// Why a record about a partition may be written: its callers know that the partition is here.
+/// Panic message: callers guarantee that the partition exists.
 pub(super) const HERE: &str = "only a partition that is here is written to";
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Whether these entries can be taken, one after the other.
+    /// Checks that all these entries can be appended in sequence.
     ///
     /// # Errors
     /// See [`Refused`]; nothing was done.
@@ -40,7 +39,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let admitted = self.check_room(id, &partitions, entries);
         drop(partitions);
         admitted.map_err(|refused| {
-            // There may be no other call that wakes the owner to make room.
+            // This may be the only call that wakes the checkpoint task to free space.
             self.wake_upkeep();
             self.refuse(refused)
         })
@@ -76,15 +75,15 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         log.admit_together(all, together)
     }
 
-    /// Puts `entry` into the frame being built; the future resolves when it is durable. Its slot either follows the
-    /// partition's last one, or is an earlier one: then the old entry there and all behind it are dropped. `checksum`
-    /// is [`Entry::checksum`] chained to the entry before.
+    /// Adds `entry` to the current WAL frame; the future resolves when it is durable. Its slot either follows the
+    /// partition's last or is an earlier one, which drops the old entries from there on. `checksum` is
+    /// [`Entry::checksum`] chained to the previous entry.
     ///
     /// # Errors
-    /// Only if the log is full to the last block, or the partition is still being made; see [`Engine::admits`].
+    /// Only if the WAL is completely full or the partition is sealed; see [`Engine::admits`].
     ///
     /// # Panics
-    /// If the partition is not here, the slot leaves a gap, or the entry in that slot is applied.
+    /// If the partition is unknown, the slot leaves a gap, or it is already applied.
     pub fn append(&self, id: PartitionId, entry: Entry, checksum: u128) -> Result<Durable, Refused> {
         let mut partitions = self.inner.partitions.borrow_mut();
         let mut log = self.inner.log.borrow_mut();
@@ -110,7 +109,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         Ok(log.commits.wait(if errs { 0 } else { frame }))
     }
 
-    /// Writes down that nothing below `ballot` is accepted from here on.
+    /// Logs a promise to accept nothing below `ballot`.
     ///
     /// # Errors
     /// As [`Engine::append`].
@@ -118,7 +117,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.control(id, RecordKind::Promise, ballot, Position::default(), Slot(0))
     }
 
-    /// Writes down that everything up to `upto` is accepted under `ballot`, and chosen up to `chosen`.
+    /// Logs that everything up to `upto` is accepted under `ballot`, and chosen up to `chosen`.
     ///
     /// # Errors
     /// As [`Engine::append`].
@@ -161,14 +160,14 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         });
         let durable = log.commits.wait(frame);
         drop((partitions, log));
-        // A group that elects nobody writes such records for ever, and applies nothing.
+        // A group stuck in elections keeps writing these records without applying anything.
         self.wake_upkeep();
         Ok(durable)
     }
 
-    /// Restarts the log behind `base`, without content. Of the present log only what continues `base` stays; this is
-    /// how a partition that keeps only its log goes on. Recovery hands `state` back. `timestamp` is the greatest one up
-    /// to `base`. Content comes by [`Prepared::install`](super::Prepared::install).
+    /// Restarts the log after `base` without data, keeping only entries that chain to `base`. Log replicas use this to
+    /// skip ahead. Recovery returns `state`. `timestamp` is the highest up to `base`. To install data, use
+    /// [`Prepared::install`](super::Prepared::install).
     ///
     /// # Errors
     /// As [`Engine::append`].
@@ -192,8 +191,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             timestamp,
             ..control_record(id, partition.standing.generation(), kind, base.slot)
         };
-        // In the frame of a checkpoint the record would be passed over. New logs have none. They share frames, because
-        // thousands of them begin at the same time when a node is lost.
+        // Replay would skip the record in a checkpoint's frame. New log replicas have no checkpoint, and share frames
+        // because thousands start at once when a node is lost.
         if partition.content.checkpoint().is_some() {
             log.end_frame();
         }
@@ -220,7 +219,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
     }
 
-    /// Resolves when everything written so far is durable, for callers who were told of it by others.
+    /// Resolves when everything appended so far is durable, for callers that did not append it themselves.
     pub fn until_written(&self) -> Durable {
         let log = self.inner.log.borrow();
         match log.stopped() {
@@ -229,41 +228,37 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
     }
 
-    /// A partition made by a load or an install takes records only once that is durable.
+    /// A loaded or installed partition accepts records only once it is durable.
     fn check_unsealed(&self, partition: &Partition) -> Result<(), Refused> {
         if partition.standing.is_sealed() { Err(self.refuse(Refused::Busy)) } else { Ok(()) }
     }
 
-    /// Moves appended entries up to `slot` into the in-memory table, or lets them go if the partition keeps only its
-    /// log. Each is first shown to `visit`, which may stop the move; the entry at which it stops is still applied.
-    /// Entries already applied are passed over, and so is a partition dropped meanwhile. `visit` must not call the
-    /// engine.
+    /// Applies entries up to `slot` to the memtable; a log replica discards them. `visit` sees each entry first and may
+    /// stop after it. Already applied entries and dropped partitions are ignored. `visit` must not call the engine.
     pub fn apply(&self, id: PartitionId, slot: Slot, visit: impl FnMut(&Entry) -> ControlFlow<()>) {
         self.inner.partitions.borrow_mut().counted(id, |partition| partition.apply(slot, visit));
         self.wake_upkeep();
     }
 
-    /// Sets how many bytes of applied entries a partition keeps in memory, for others to catch up by, as long as tables
-    /// do not need the memory. If they do, entries of the partitions that want fewest bytes give way first, and of
-    /// these the oldest.
+    /// Sets how many bytes of applied entries a partition caches for follower catch-up. When memtables need the memory,
+    /// partitions with the smallest limit are evicted first, oldest entries first.
     pub fn keep(&self, id: PartitionId, bytes_max: u64) {
         self.inner.partitions.borrow_mut().counted(id, |partition| partition.tail.keep(bytes_max));
     }
 
-    /// The owner remembers this many bytes of a partition, which tables then do without. Returns how many it may
-    /// remember.
+    /// Charges `bytes` of the caller's per-partition state to the memtable budget. Returns how many bytes it may use.
     pub fn remember(&self, id: PartitionId, bytes: u64) -> u64 {
         self.inner.partitions.borrow_mut().remember(id, bytes)
     }
 
-    /// Gives back memory that a partition does not need while nobody writes to it.
+    /// Frees an idle partition's spare memory.
     pub fn rest(&self, id: PartitionId) {
         if let Some(partition) = self.inner.partitions.borrow_mut().get_mut(id) {
             partition.rest();
         }
     }
 
-    /// The last entry of a partition's log; its beginning if the partition is not here.
+    /// The last position in a partition's log; the log's start if the partition is unknown.
     pub fn end(&self, id: PartitionId) -> Position {
         self.inner.partitions.borrow().get(id).map_or(Position::default(), |partition| partition.tail.end())
     }
@@ -274,7 +269,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         partitions.get(id).map_or(Timestamp(0), |partition| partition.standing.last_timestamp())
     }
 
-    /// The life of a partition that is here.
+    /// The generation of a local partition.
     pub fn generation(&self, id: PartitionId) -> Option<Generation> {
         self.inner.partitions.borrow().get(id).map(|partition| partition.standing.generation())
     }
@@ -291,25 +286,24 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 }
 
-/// Entries that only remove items give room back. So do those of the catalogue, in which tables are deleted.
+/// Delete-only entries free space. So do catalogue entries, since they are needed to delete tables.
 fn class_of(id: PartitionId, entry: &Entry) -> Class {
     let removes = entry.operations.iter().all(|operation| matches!(operation, Operation::Delete { .. }));
     if removes || id == PartitionId::CATALOGUE { Class::Relief } else { Class::Entry }
 }
 
-/// Writes the entries that are not applied once more, if they are few and not in the newest segment. Otherwise a
-/// partition without new writes would keep the log from reusing its segments. Nothing may overwrite the first records
-/// before `moved_frame` is durable.
+/// Rewrites pending entries if they are few and not in the newest segment, so that an idle partition does not block
+/// segment recycling. The original records must be kept until `moved_frame` is durable.
 pub(super) fn move_pending<D: Disk>(log: &mut Log<D>, id: PartitionId, partition: &mut Partition) {
     let current = log.ring.current();
     let is_old = partition.tail.pending().next().is_some_and(|(_, _, at)| at.segment < current);
     if is_old && can_move(partition) {
-        // Without room for all of them the first records remain the valid ones.
+        // If not all fit, the original records stay valid.
         let _ = rewrite_pending(log, id, partition);
     }
 }
 
-/// Writes all entries that are not applied once more.
+/// Rewrites all pending entries to the WAL.
 pub(super) fn rewrite_pending<D: Disk>(
     log: &mut Log<D>,
     id: PartitionId,
@@ -332,8 +326,8 @@ pub(super) fn rewrite_pending<D: Disk>(
     Ok(())
 }
 
-/// Whether the unapplied entries are small enough to be written once more. Where there is only a log they may wait for
-/// long, and whoever sends them keeps them few.
+/// Whether the pending entries are small enough to rewrite. A log replica may hold them for long; its leader limits
+/// their size.
 pub(super) fn can_move(partition: &Partition) -> bool {
     partition.content.is_absent() || partition.tail.pending_bytes() <= MOVED_BYTES_MAX
 }
@@ -351,7 +345,7 @@ pub(super) fn write<D: Disk>(
     Ok((frame, segment))
 }
 
-/// Keeps the segment of a record that a partition needs.
+/// Pins the segment of a record that a partition needs.
 pub(super) fn pin<D: Disk>(log: &mut Log<D>, partition: &mut Partition, segment: u32, slot: Slot) {
     if partition.tail.oldest_records_in().is_none() {
         log.ring.pin(segment);

@@ -1,5 +1,5 @@
-//! Partitions that have lost something acknowledged. If others have a copy too, a new life replaces the damaged one. If
-//! it is the only copy, it goes on without what is lost, once somebody has said so.
+//! Partitions that lost acknowledged data. If other replicas exist, a new incarnation replaces the corrupt one. A sole
+//! replica continues without the lost data once the loss is explicitly accepted.
 
 use super::{Engine, checkpoint::CheckpointError};
 use crate::{error::PartitionError, wal::Durable};
@@ -7,21 +7,21 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, MemberKind, PartitionId};
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Whether this shard may have held partitions of which no trace is left.
+    /// Whether this shard may have lost entire partitions without a trace.
     pub fn is_forgetful(&self) -> bool {
         self.inner.partitions.borrow().is_forgetful
     }
 
-    /// Called once the missing partitions have been dealt with by someone who knows which ones there were. The next
-    /// flip makes that durable.
+    /// Clears that flag once the control plane has handled the missing partitions. Durable with the next checkpoint
+    /// commit.
     pub fn forget_no_more(&self) {
         self.inner.partitions.borrow_mut().is_forgetful = false;
     }
 
-    /// Drops a partition and creates it anew: either both happen or neither.
+    /// Atomically drops and recreates a partition.
     ///
     /// # Errors
-    /// The partition is not here in this life, or the log does not take more now.
+    /// The partition is unknown in this generation, or the WAL rejects the write.
     pub fn replace_partition(
         &self,
         id: PartitionId,
@@ -30,16 +30,16 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         kind: MemberKind,
         meta: &[u8],
     ) -> Result<Durable, PartitionError> {
-        // The record of its end begins a frame, which has room for the creation too.
+        // The drop record starts a frame, which also fits the create record.
         drop(self.submit_drop(id, former)?);
         self.submit_create(kind, id, generation, meta)
     }
 
-    /// Declares a damaged partition whole in its present state, with the owner's description and state of it. Durable
-    /// when the call returns.
+    /// Accepts data loss: declares a corrupt partition intact as it is, with the caller's description and state.
+    /// Durable on return.
     ///
     /// # Errors
-    /// The partition is still damaged, and the call may be repeated.
+    /// The partition is still marked corrupt; the call may be retried.
     pub async fn mend(&self, id: PartitionId, meta: &[u8], state: &[u8]) -> Result<(), CheckpointError> {
         let missing = {
             let mut partitions = self.inner.partitions.borrow_mut();

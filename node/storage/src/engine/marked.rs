@@ -1,7 +1,7 @@
-//! Keeps the trees that merges have made at marks, so that they can be compared with those of other replicas.
+//! Pins trees flushed at consistency points, for comparison with other replicas.
 //!
-//! A later merge gives up pages of the tree before it, and comparing takes longer than the time until the next write.
-//! So if an owner has asked for it, the tree of the next mark keeps its pages until the owner releases it.
+//! A comparison outlasts later flushes, which free the previous tree's pages. On request, the next consistency point's
+//! tree is therefore pinned until the caller releases it.
 
 use super::{Engine, Mark};
 use crate::{
@@ -12,12 +12,12 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use std::{collections::HashMap, rc::Rc};
 
-/// The last tree made at a mark, for each partition whose owner wants these kept; `None` until there is one.
+/// The latest consistency point's tree for each partition that requested it; `None` until there is one.
 pub(super) type KeptMarks<D, R> = HashMap<PartitionId, Option<Rc<MarkedTree<D, R>>>>;
 
-/// The tree of a partition as of a mark. Its pages stay as they are.
+/// A partition's pinned tree at a consistency point.
 pub struct MarkedTree<D: Disk, R: Runtime> {
-    /// The mark, and the sum of what the tree holds.
+    /// The consistency point and its content hash.
     pub mark: Mark,
     /// The tree, unless it is empty.
     pub root: Option<RootReference>,
@@ -41,23 +41,23 @@ impl<D: Disk, R: Runtime> MarkedTree<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Keeps the trees of a partition's next marks, each until the next one, until [they are
-    /// released](Self::let_go_of_marks).
+    /// Pins the tree of each of a partition's future consistency points until the next one. Ends with
+    /// `let_go_of_marks`.
     pub fn keep_marks(&self, id: PartitionId) {
         self.inner.marked.borrow_mut().entry(id).or_default();
     }
 
-    /// The tree of the last mark since the owner asked for these to be kept.
+    /// The latest consistency point's tree since pinning was requested.
     pub fn marked_tree(&self, id: PartitionId) -> Option<Rc<MarkedTree<D, R>>> {
         self.inner.marked.borrow().get(&id)?.clone()
     }
 
-    /// Stops keeping the trees of a partition's marks.
+    /// Stops pinning a partition's consistency point trees.
     pub fn let_go_of_marks(&self, id: PartitionId) {
         self.inner.marked.borrow_mut().remove(&id);
     }
 
-    /// Keeps the partition's present tree, which a merge has made at a mark, if the owner wants it.
+    /// Pins the tree just flushed at a consistency point, if requested.
     pub(super) fn keep_if_wanted(&self, id: PartitionId, mark: Mark, root: Option<RootReference>) {
         if let Some(kept) = self.inner.marked.borrow_mut().get_mut(&id) {
             let pages = self.inner.pages.clone();

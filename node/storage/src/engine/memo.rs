@@ -1,5 +1,5 @@
-//! A memo that the owner of a shard stores beside its partitions, and the length of the log for others to remember.
-//! Together they reveal a disk that was restored from an older copy.
+//! Disk rollback detection: a shard-level memo that the caller stores, and the WAL position for peers to remember.
+//! Together they reveal a disk restored from an older copy.
 
 use super::Engine;
 use crate::{history::LogEnd, limits::MEMO_BYTES_MAX};
@@ -7,20 +7,20 @@ use evenkeel_host::{Disk, Runtime};
 use std::rc::Rc;
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// How far the log has come, for others to remember. `None` until a flip has recorded this run: without that record
-    /// a later start might not know of the run.
+    /// The WAL position for peers to remember. `None` until a checkpoint has recorded this run, since a later recovery
+    /// might not know the run otherwise.
     pub fn log_end(&self) -> Option<LogEnd> {
         let frame = self.inner.log.borrow().commits.durable();
         (self.merge_counts().flips > 0).then(|| LogEnd { run: self.run(), frame })
     }
 
-    /// The number of this run, which the log's frames carry. Each start draws it at random.
+    /// This run's id, chosen randomly at startup and stored in each WAL frame.
     pub fn run(&self) -> u64 {
         self.inner.log.borrow().run()
     }
 
-    /// Whether the log reaches the point that somebody else [remembers](Self::log_end). If not, the disk was restored
-    /// from an older copy, and everything acknowledged since is gone.
+    /// Whether the WAL reaches a position that a peer [remembers](Self::log_end). If not, the disk was rolled back and
+    /// everything acknowledged since is lost.
     pub fn has_come_to(&self, known: LogEnd) -> bool {
         match known.run == self.run() {
             true => known.frame <= self.inner.log.borrow().commits.durable(),
@@ -33,7 +33,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.inner.partitions.borrow().memo.clone()
     }
 
-    /// Replaces the memo. The change is durable with the next flip, which becomes [due](Self::checkpoints_due).
+    /// Replaces the memo. Durable with the next checkpoint commit, which becomes [due](Self::checkpoints_due).
     ///
     /// # Panics
     /// If it is longer than [`MEMO_BYTES_MAX`].

@@ -1,16 +1,16 @@
-//! Where a partition is to be split so that each half gets as many bytes, and how many there are between two keys.
+//! Finds the split key that halves a partition's size, and the size of key ranges.
 
 use super::{Engine, RangeQuery};
 use crate::{error::ReadError, tree};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, item::stored_item_bytes};
 
-/// Number of items that are looked at before others run.
+/// Items scanned between yields.
 const ITEMS_AT_ONCE: usize = 500;
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// The key that halves the bytes of a partition; `None` if there is none inside. What is not in the tree yet is left
-    /// out, unless it is most of the partition.
+    /// The key that halves a partition's size; `None` if there is no interior one. Ignores the memtable unless it holds
+    /// most of the data.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -28,7 +28,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.middle_item(id, bytes / 2).await
     }
 
-    /// The bytes of the items between two keys. What is not in the tree yet is left out.
+    /// The size in bytes of the items between two keys, ignoring the memtable.
     ///
     /// # Errors
     /// See [`ReadError`].

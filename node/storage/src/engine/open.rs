@@ -1,8 +1,8 @@
-//! Opens an engine: first the inventory is read, then the log from the end of each partition's checkpoint.
+//! Engine recovery: reads the manifest, then replays the WAL from each partition's checkpoint.
 //!
-//! A log that lacks something acknowledged does not open, and the disk is left unchanged. Such a log can be salvaged:
-//! everything that is there is read, and each partition that may lack something counts as damaged from then on. A flip
-//! records this before the log goes on, because the log's segments will not show the gap for ever.
+//! If the WAL has lost acknowledged data, opening fails and leaves the disk unchanged. Salvage then reads what remains
+//! and marks each possibly affected partition as corrupt. A checkpoint records this before new writes, because the
+//! segments that show the gap will be recycled.
 
 use super::{Engine, EngineConfig, Inner, Recovery, quarantine::spill};
 use crate::{
@@ -28,17 +28,17 @@ use std::{cell::RefCell, io, rc::Rc};
 const RESUME_BYTES_MIN: u64 = 3 * BLOCK_BYTES as u64;
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Reads the inventory and the log behind it, opens a new segment and starts to write. If anything acknowledged is
-    /// damaged, this is an error, and the disk is left unchanged.
+    /// Reads the manifest, replays the WAL, opens a new segment and starts the writer. Fails without changing the disk
+    /// if acknowledged data is corrupt.
     pub async fn open(disk: D, runtime: R, config: EngineConfig) -> Result<(Self, Recovery), OpenError> {
         Self::open_in(disk, runtime, config, false).await
     }
 
-    /// Opens a log that [`open`](Self::open) has found to be damaged. What is lost is reported for each partition
-    /// ([`RecoveredPartition::missing`](super::RecoveredPartition::missing)), and for the log as a whole.
+    /// Opens a WAL that [`open`](Self::open) found corrupt. Losses are reported per partition
+    /// ([`RecoveredPartition::missing`](super::RecoveredPartition::missing)) and for the whole WAL.
     ///
     /// # Errors
-    /// As `open`, if the inventory or superblock of the page file is damaged, or there is no log at all.
+    /// As `open`, if the manifest or superblock is corrupt or there is no WAL.
     pub async fn salvage(disk: D, runtime: R, config: EngineConfig) -> Result<(Self, Recovery), OpenError> {
         Self::open_in(disk, runtime, config, true).await
     }
@@ -122,7 +122,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 }
 
-/// A partition of the inventory, with its owner's state. If that cannot be read, the partition is damaged.
+/// Loads a partition and the caller's state from its manifest row. An unreadable state marks it corrupt.
 pub(super) async fn checkpointed<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     checkpoint: InventoryRow,
@@ -138,7 +138,7 @@ pub(super) async fn checkpointed<D: Disk, R: Runtime>(
     }
 }
 
-/// Records durably which partitions are damaged, unless the inventory says so already. Returns the last flip.
+/// Persists which partitions are corrupt, unless the manifest already does. Returns the last checkpoint sequence.
 async fn write_down<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     before: Inventory,
@@ -224,7 +224,7 @@ fn ring_after(found: &Found, partitions: &Partitions, wal: &WalConfig) -> Segmen
     ring
 }
 
-/// A partition as of its checkpoint, with its owner's state or its spill.
+/// A partition at its checkpoint, with the caller's state or its spill.
 pub(super) async fn load<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     row: &InventoryRow,
@@ -258,7 +258,7 @@ pub(super) async fn read_blocks<D: Disk, R: Runtime>(
     }
 }
 
-/// Checks log and page file against each other: each records how far the other had come at least.
+/// Cross-checks WAL and page file: each records a minimum position of the other.
 pub(super) fn check_junction(found: &Found, flip: u64, log_frame: u64) -> Result<(), OpenError> {
     let corrupt = |file, expected, found| Err(OpenError::Corrupt { file, offset: 0, expected, found });
     if found.flip > flip {

@@ -1,8 +1,7 @@
-//! Reads entries that are no longer in memory back from the log, for replicas that lack them.
+//! Reads evicted entries back from the WAL for lagging replicas.
 //!
-//! The log is read between two known entries ([trail](crate::partition::Tail::trail)). The checksum of the later one
-//! identifies the entry before it, and so on back to the earlier one. This path skips entries that were replaced by
-//! others.
+//! It scans the WAL between two indexed entries ([trail](crate::partition::Tail::trail)) and follows the checksum chain
+//! backwards from the later one, which skips overwritten entries.
 
 use super::{Engine, Entry, Position, frames::Frames};
 use crate::{
@@ -25,9 +24,9 @@ pub struct ReadBack {
 type Rivals = BTreeMap<(Slot, u128), Entry>;
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Reads applied entries behind a slot that are no longer in memory, as many as one message takes. `None` if the
-    /// log does not have them any more, or if the log from there on is longer than both the content and `always_bytes`:
-    /// then copying the content is less work. Also `None` if the engine is closed meanwhile.
+    /// Reads one message's worth of evicted, applied entries following `after`. Returns `None` if they are trimmed, if
+    /// the engine closes, or if the WAL from there exceeds both the partition's size and `always_bytes`, making a
+    /// snapshot cheaper.
     pub async fn read_back(&self, id: PartitionId, after: Slot, always_bytes: u64) -> Option<ReadBack> {
         let (generation, from, to) = self.places_around(id, after, always_bytes)?;
         let durable = self.inner.log.borrow().commits.wait(to.frame);
@@ -41,12 +40,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         Some(ReadBack { after: Position { slot: after, checksum }, entries: behind })
     }
 
-    /// Whether [`Engine::read_back`] would read anything. That it would not is known without a look at the disk.
+    /// Whether [`Engine::read_back`] would attempt a read. Does no IO.
     pub fn may_read_back(&self, id: PartitionId, after: Slot, always_bytes: u64) -> bool {
         self.places_around(id, after, always_bytes).is_some()
     }
 
-    /// The life of a partition, and the places between which its entries behind a slot are read.
+    /// The partition's generation and the waypoints that enclose the entries after a slot.
     fn places_around(
         &self,
         id: PartitionId,
@@ -61,7 +60,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         is_short.then_some((partition.standing.generation(), from, to))
     }
 
-    /// All entries of a partition in the frames between two places.
+    /// All of a partition's entries in the frames between two waypoints.
     async fn entries_between(
         &self,
         id: PartitionId,

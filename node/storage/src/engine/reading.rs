@@ -1,8 +1,7 @@
-//! Reads combine three layers: entries that are not applied yet, the table, and below both the tree.
+//! Reads merge three layers: pending entries, the memtable and the tree.
 //!
-//! Table and root are taken at the same moment, before anything is awaited, and the pages below the root
-//! are pinned then. So a read does not see what a merge does meanwhile. A range is read leaf by leaf, each
-//! as of a moment of its own; the next leaves are read ahead.
+//! A read captures the memtable and root together and pins the tree before its first await, so concurrent flushes are
+//! invisible. A range is read leaf by leaf, each at its own point in time, with read-ahead.
 //!
 //! Tombstones never end a page. A read yields while it skips them, and reports them so that a flush removes them.
 
@@ -26,14 +25,14 @@ const SKIPS_PER_YIELD: u64 = 128;
 /// A read may skip this many tombstones, and one per item that it returns, before they count towards a flush.
 const FREE_SKIPS: u64 = 16;
 
-/// A tree whose pages stay as they are.
+/// A tree with pinned pages.
 pub(super) struct PinnedTree<D: Disk, R: Runtime> {
     pub(super) edition: Edition,
     pub(super) root: RootReference,
     pin: space::Pin<D, R>,
 }
 
-/// The leaves of a tree, which are read one after the other.
+/// A cursor over a tree's leaves.
 struct Leaves<D: Disk, R: Runtime> {
     edition: Edition,
     root: RootReference,
@@ -114,8 +113,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 let partitions = self.inner.partitions.borrow();
                 let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
                 if partition.content.tree() != leaves.as_ref().map(|leaves| leaves.root) {
-                    // The merge has moved these items from the table into the tree, so this leaf is out of
-                    // date.
+                    // A flush has moved memtable items into the tree, so this leaf is stale.
                     leaves = present(&mut rest)?;
                     continue;
                 }
@@ -153,8 +151,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         Leaves { edition: tree.edition, root: tree.root, ahead }
     }
 
-    /// The leaf in which the rest of a range begins; an empty leaf if the tree is empty. No more is read ahead than the
-    /// page has room for, unless the reader will go on behind it.
+    /// The first leaf of the remaining range; empty if the tree is. Read-ahead is limited to what fits the page, except
+    /// in scans.
     async fn next_leaf(
         &self,
         leaves: Option<&mut Leaves<D, R>>,
@@ -172,7 +170,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         Ok(found.inspect_err(|error| self.meet(*edition, error))?)
     }
 
-    /// Pins the applied state as it is now, whatever is applied later.
+    /// Takes a snapshot of the applied state.
     ///
     /// # Errors
     /// See [`TooManyFrozen`].
@@ -190,7 +188,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 }
 
-/// A state of a partition that later changes do not touch. A clone is another handle of it.
+/// An immutable snapshot of a partition. Clones share it.
 pub struct Pinned<D: Disk, R: Runtime> {
     engine: Engine<D, R>,
     table: table::Pinned,
@@ -257,7 +255,7 @@ struct Part<'a> {
 }
 
 impl Rest {
-    /// Leaves out what belongs to other partitions.
+    /// Restricts the range to this partition's keys.
     fn stay_within(&mut self, clip: &Clip) {
         clip.narrow(&mut self.lower, &mut self.upper);
     }
@@ -280,7 +278,7 @@ impl Rest {
         self.leaf = Some(leaf);
     }
 
-    /// Continues behind the leaf, unless the range ends before that.
+    /// Continues after the leaf, unless the range ends in it.
     fn leave(&mut self, leaf: &Leaf) -> ControlFlow<()> {
         if self.reverse {
             let Some(next) = leaf.lower.as_deref().filter(|next| *next > &self.lower[..]) else {
@@ -349,7 +347,7 @@ impl Filling {
         excess
     }
 
-    /// Takes the items of a part; newer items from above the tree hide those of the leaf.
+    /// Adds a subrange's items to the page; memtable entries shadow those of the leaf.
     fn take<'a>(
         &mut self,
         leaf: &'a Leaf,
@@ -408,7 +406,7 @@ impl Filling {
     }
 }
 
-/// Merges the items of a leaf with the newer ones above it. A tombstone has no image.
+/// Merges a leaf's items with newer memtable entries. A tombstone has no image.
 struct Merged<B: Iterator, A: Iterator> {
     below: Peekable<B>,
     above: Peekable<A>,

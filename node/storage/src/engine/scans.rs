@@ -1,16 +1,16 @@
-//! Recognises scans: readers that go on where a long page has ended. They will probably want the next page too, so its
-//! first leaves are read while they use this one.
+//! Scan detection. A read that resumes where a large page ended will probably want the next page too, so that page's
+//! first leaves are prefetched.
 
 use super::RangeQuery;
 use evenkeel_model::PartitionId;
 use std::{collections::VecDeque, rc::Rc};
 
-/// Pages with less than this in memory belong to queries, which seldom go on.
+/// Pages using less memory than this belong to queries, which rarely continue.
 pub(super) const SCAN_PAGE_BYTES_MIN: usize = 64 * 1024;
-/// Scans that are remembered. The oldest is forgotten first, and then reads only what it needs for one page.
+/// Maximum tracked scans. The oldest is evicted and loses prefetching for one page.
 const SCANS_MAX: usize = 32;
 
-/// Where the last long pages have ended.
+/// End positions of recent large pages.
 #[derive(Debug, Default)]
 pub(super) struct Scans {
     ends: VecDeque<End>,
@@ -33,7 +33,7 @@ impl Scans {
         self.ends.push_back(End { id, reverse, key });
     }
 
-    /// Whether a query goes on where a long page has ended.
+    /// Whether a query resumes where a large page ended.
     pub(super) fn resume(&mut self, id: PartitionId, query: &RangeQuery) -> bool {
         let found = self.ends.iter().position(|end| end.id == id && end.is_before(query));
         found.and_then(|index| self.ends.remove(index)).is_some()

@@ -1,13 +1,12 @@
-//! Scrub: a slow walk over everything that was written, since some of it may not be read for years. It finds data that
-//! has gone bad while other copies are still good.
+//! Scrub: slow background verification that finds corruption in rarely read data while other replicas are still intact.
 //!
-//! Each round checks every page of every tree, as the device has it, against the reference in its parent, and every
-//! frame of the log that is durable and needed. Trees are walked in short stretches, each under a pin of its own: a
-//! walk that takes hours must not hold pages for hours that merges give up.
+//! Each round checks every tree page on disk against its parent's reference, and every durable, live WAL frame. Trees
+//! are walked in short stretches, each with its own pin, so that an hours-long walk does not retain pages freed by
+//! flushes.
 //!
-//! A fault is reported once and stays on a list while it is part of a tree or of the log. Reads of a bad page fail by
-//! its checksum; reads of other pages work. If a page is bad on the device but good in the cache, it is still read from
-//! the cache. A partition with a bad page is [damaged](super::damage), and its owner is told.
+//! A fault is reported once and stays listed while its page or frame is live. Reads of a bad page fail their checksum
+//! unless a good copy is cached; other reads are unaffected. The partition is marked [damaged](super::damage) and the
+//! partition layer is notified.
 
 use super::{Engine, damage::Edition};
 use crate::{
@@ -32,20 +31,20 @@ use std::{
     time::Duration,
 };
 
-/// Something on the device that is not what it should be.
+/// Corruption found on disk.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScrubFault {
     /// A page of a tree.
     #[error("page of partition {partition}: {fault}")]
     Page {
-        /// Whose page it is.
+        /// The page's partition.
         partition: PartitionId,
         /// Its first block.
         block: u64,
         /// What is wrong, with what is expected and what was found.
         fault: Fault,
     },
-    /// A frame of the log.
+    /// A WAL frame.
     #[error("{file} at block {block} is corrupt: expected {expected}, found {found}")]
     Frame {
         /// The segment's file.
@@ -59,20 +58,20 @@ pub enum ScrubFault {
     },
 }
 
-/// What scrubs have done since the start, and what of it is bad now.
+/// Scrub counters since startup, and current fault counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrubCounts {
     /// Completed rounds.
     pub rounds: u64,
-    /// Pages looked at.
+    /// Pages checked.
     pub pages: u64,
-    /// Frames looked at.
+    /// Frames checked.
     pub frames: u64,
     /// Bytes of pages and frames.
     pub bytes: u64,
     /// Pages that were bad when last checked and are still part of a tree.
     pub bad_pages: u64,
-    /// Frames of the log that were bad when last checked and are still needed.
+    /// Live WAL frames that were bad when last checked.
     pub bad_frames: u64,
 }
 
@@ -108,9 +107,8 @@ impl ScrubFault {
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Checks everything again and again until the engine is closed or [scrubs are stopped](Self::stop_scrub).
-    /// `bytes_per_second` is asked for the pace all the time; while that is 0, nothing is checked. `report` is called
-    /// for each fault when it is first found.
+    /// Scrubs repeatedly until the engine is closed or [scrubs are stopped](Self::stop_scrub). `bytes_per_second` is
+    /// polled continuously; 0 pauses. `report` is called once per new fault.
     pub async fn scrub(&self, bytes_per_second: impl Fn() -> u64, report: impl FnMut(&ScrubFault)) {
         let mut round = Round::new(self, bytes_per_second, report);
         while !self.inner.scrubbed.borrow().closed {
@@ -141,7 +139,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         scrubbed.sleeper.take().into_iter().for_each(Waker::wake);
     }
 
-    /// What scrubs have done.
+    /// Scrub counters.
     pub fn scrub_counts(&self) -> ScrubCounts {
         let scrubbed = self.inner.scrubbed.borrow();
         let bad_pages = scrubbed.bad(|place| matches!(place, BadPlace::Page(_)));
@@ -194,7 +192,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
             next = after(Some(id));
         }
         self.read_log().await?;
-        // The content that was bad may have been replaced since it was checked.
+        // The corrupt data may have been replaced since it was checked.
         let is_there = |fault: &ScrubFault| match fault {
             ScrubFault::Page { partition, .. } => self.engine.damage(*partition).is_some(),
             ScrubFault::Frame { .. } => true,
@@ -202,12 +200,12 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         self.found.retain(|_, fault| is_there(fault));
         let mut scrubbed = self.engine.scrubbed().borrow_mut();
         scrubbed.counts.rounds += 1;
-        // Old faults that were not met again are in parts no longer in use.
+        // Old faults not found again are in data that is no longer live.
         scrubbed.bad = std::mem::take(&mut self.found);
         Some(())
     }
 
-    /// Checks the tree of a partition. If a merge replaces the tree meanwhile, the walk continues in the new one.
+    /// Checks a partition's tree. If a flush replaces it meanwhile, continues in the new one.
     async fn walk(&mut self, id: PartitionId) -> Option<()> {
         let mut lower = Some(Vec::new());
         while let Some(from) = lower.take() {
@@ -253,8 +251,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         self.found.insert(place, fault);
     }
 
-    /// Waits as long as the byte rate demands for bytes just read. At a rate of 0 the walk ends: while it waited it
-    /// would keep pages that are not needed any more.
+    /// Applies the rate limit to bytes just read. A rate of 0 ends the walk, which would otherwise pin obsolete pages.
     async fn pay(&mut self, bytes: usize) -> Option<()> {
         self.engine.scrubbed().borrow_mut().counts.bytes += bytes as u64;
         let now_ns = self.engine.inner.runtime.now_ns();
@@ -277,7 +274,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         .await
     }
 
-    /// Checks the durable frames of the log, segment by segment.
+    /// Checks the durable WAL frames, segment by segment.
     async fn read_log(&mut self) -> Option<()> {
         let (live, durable, segment_bytes) = {
             let log = self.engine.inner.log.borrow();
@@ -295,8 +292,8 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         Some(())
     }
 
-    /// Checks the frames of a segment that come before `end`. The first of them must name the checksum `previous`, if
-    /// that is known. Returns the checksum that the frame behind them must name.
+    /// Checks a segment's frames before `end`. The first must chain to `previous`, if known. Returns the checksum to
+    /// which the next frame must chain.
     async fn read_segment(
         &mut self,
         reader: &mut Reader<D>,
@@ -305,7 +302,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         previous: Option<u128>,
         end: u64,
     ) -> Option<Option<u128>> {
-        // Behind a bad frame the number of frames passed is not known.
+        // After a bad frame, the next sequence number is unknown.
         let (mut next, mut previous, mut offset) = (Some(segment.first_frame), previous, 0);
         while offset < segment_bytes && next.is_none_or(|next| next < end) {
             let read = frame_at(reader, segment_bytes, segment, offset).await;

@@ -1,15 +1,15 @@
-//! Splits a partition at a key, at once and whatever it holds: two children take its place.
+//! Logical split: replaces a partition with two children in constant time.
 //!
 //! ```text
 //! split ── record in the log, children in memory ── … ── cut ── flip ── the inventory has the children
 //! ```
 //!
-//! The children share the parent's table and tree, each clipped to its keys, and go on in the same log, each behind the
-//! parent's last entry. So nothing is copied, and nobody waits. A start splits the parent again when it comes to the
-//! record of the split: at every cut of the log, there is the parent or there are both children.
+//! The children share the parent's memtable and tree, each clipped to its key range, and continue its log after its
+//! last entry. Nothing is copied and no request waits. Replay repeats the split from its record, so any WAL prefix
+//! yields either the parent or both children.
 //!
-//! On disk the parent stays whole until it is [cut](Engine::cut). Until then its children have no checkpoints of their
-//! own, and marks are passed over.
+//! On disk the parent remains until the physical split ([cut](Engine::cut)). Until then the children have no
+//! checkpoints and skip consistency points.
 
 use super::{
     Engine, control_record,
@@ -23,27 +23,27 @@ use crate::{
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId};
 
-/// A partition that a split makes.
+/// A child partition of a split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Child<'a> {
-    /// Which one.
+    /// The partition id.
     pub id: PartitionId,
-    /// Its life.
+    /// Its generation.
     pub generation: Generation,
-    /// The owner's description of the partition.
+    /// The caller's description of the partition.
     pub meta: &'a [u8],
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Replaces a partition with two: the first gets the items before `key`, the second one the others. Both take
-    /// records at once; the split is durable when the result resolves. Recovery hands the notes of the parent to both.
+    /// Replaces a partition with two children: the first gets the keys before `key`, the second the rest. Both accept
+    /// records immediately; the split is durable when the result resolves. Recovery gives the parent's entry metadata
+    /// to both.
     ///
     /// # Errors
-    /// There is a partition with the id of a child, the partition is still being made, or the log does not take more
-    /// now. Nothing has changed.
+    /// A child's id is in use, the partition is sealed, or the WAL rejects the write. Nothing has changed.
     ///
     /// # Panics
-    /// If the partition is not here, keeps only its log, or has entries that are not applied.
+    /// If the partition is unknown, is a log replica, or has pending entries.
     pub fn split(
         &self,
         id: PartitionId,
@@ -71,7 +71,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         assert!(log.version() >= SPLITS_FROM, "no group is split before the logs of all members can say so");
         let header = control_record(id, parent.standing.generation(), RecordKind::Split, end.slot);
         let payload = encode_split(key, &children);
-        // In the frame of a checkpoint the record would be passed over.
+        // Replay would skip the record in a checkpoint's frame.
         log.end_frame();
         let written = write(&mut log, &header, end.checksum, payload.len(), |bytes| {
             bytes.copy_from_slice(&payload);

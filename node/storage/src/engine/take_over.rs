@@ -1,8 +1,8 @@
-//! Another replica goes on with the copy of one that is none any more.
+//! Takeover: a new replica reuses the data of a removed one.
 //!
-//! Content and log stay up to the last applied entry. What is behind it may never have been chosen, and promises were
-//! the other replica's: both are void. One record says so, whatever the size of the content, and a start that reads it
-//! comes to the same result.
+//! Data and log are kept up to the last applied entry. Later entries may never have been chosen and the promises were
+//! the old replica's, so both are discarded. This takes one WAL record regardless of data size, and replay reproduces
+//! it.
 
 use super::{
     Engine, control_record,
@@ -17,14 +17,14 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId, Slot};
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Gives a partition another description, and voids what is not applied and all that was promised. The partition
-    /// must be in the state that its log describes: everything that the log says is chosen is applied.
+    /// Replaces a partition's description and discards its pending entries and promises. Every entry that the WAL marks
+    /// as chosen must already be applied.
     ///
     /// # Errors
-    /// The partition is not here in this life, is still being made, or the log does not take more now.
+    /// The partition is unknown in this generation or sealed, or the WAL rejects the write.
     ///
     /// # Panics
-    /// If the partition keeps only its log.
+    /// If the partition is a log replica.
     pub fn take_over(
         &self,
         id: PartitionId,
@@ -45,7 +45,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
         let applied = present.tail.applied();
         let header = control_record(id, generation, RecordKind::TakenOver, applied.slot);
-        // In the frame of a checkpoint the record would be passed over.
+        // Replay would skip the record in a checkpoint's frame.
         log.end_frame();
         let written = write(&mut log, &header, applied.checksum, meta.len(), |payload| {
             payload.copy_from_slice(meta);

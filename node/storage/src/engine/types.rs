@@ -1,4 +1,4 @@
-//! What goes into the engine and comes out of it.
+//! The engine's configuration, argument and result types.
 
 use crate::{
     limits::FIRST_PAGE_FILE_BYTES,
@@ -17,30 +17,30 @@ use std::rc::Rc;
 
 pub use evenkeel_record::{Operation, Position};
 
-/// How a shard's engine is set up.
+/// Configuration of a shard's engine.
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
-    /// The cluster; files of another one are refused.
+    /// The cluster; other clusters' files are rejected.
     pub cluster: ClusterId,
-    /// The node; files of another one are refused.
+    /// The node; other nodes' files are rejected.
     pub node: NodeId,
-    /// The shard; files of another one are refused.
+    /// The shard; other shards' files are rejected.
     pub shard: ShardId,
-    /// The log.
+    /// The WAL.
     pub wal: WalConfig,
-    /// Memory budget of all in-memory tables together. It also covers recent entries that partitions keep for others to
-    /// catch up by, and what their owners [remember](crate::Engine::remember).
+    /// Memory budget of all memtables. It also covers entries cached for follower catch-up and the caller's state
+    /// charged through [remember](crate::Engine::remember).
     pub table_bytes_max: u64,
     /// The page file and its cache.
     pub pages: PageSettings,
-    /// How long recovery keeps applied entries with a note for their owner, measured by the entries' own timestamps.
+    /// How long recovery retains applied entries with metadata for the caller, by entry timestamps.
     pub notes_ns: u64,
-    /// How much of the log may stay for a reader ([`Engine::hold_log`](crate::Engine::hold_log)), at most a quarter of
-    /// its budget. With 0 none does.
+    /// Maximum WAL size retained for a tailing reader ([`Engine::hold_log`](crate::Engine::hold_log)), capped at a
+    /// quarter of the WAL budget. 0 disables retention.
     pub held_log_bytes: u64,
 }
 
-/// How the trees of a shard are kept.
+/// Page file and cache settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageSettings {
     /// The page file grows by this much, a multiple of 4096 above 256 KiB.
@@ -49,7 +49,7 @@ pub struct PageSettings {
     pub bytes_max: u64,
     /// Memory of the page cache.
     pub cache_bytes: u64,
-    /// How large pages are.
+    /// Page sizes.
     pub limits: Limits,
 }
 
@@ -81,46 +81,46 @@ impl EngineConfig {
     }
 }
 
-/// What was found in the log.
+/// The result of WAL recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// The partitions, by rising id.
+    /// The partitions, by ascending id.
     pub partitions: Vec<RecoveredPartition>,
     /// Frames read.
     pub frames: u64,
     /// Entries read, those of dropped partitions included.
     pub entries: u64,
-    /// Bytes of log read.
+    /// WAL bytes read.
     pub bytes: u64,
-    /// The unacknowledged tail that was cut, if there was one.
+    /// The unacknowledged tail that was truncated, if any.
     pub cut: Option<Cut>,
-    /// Number of this start of the log, greater than those of all earlier starts.
+    /// The incarnation number, higher than that of any earlier start.
     pub life: u32,
-    /// Acknowledged parts of the log that are lost; empty unless the log was [salvaged](crate::Engine::salvage).
+    /// Lost ranges of acknowledged frames; empty unless the WAL was [salvaged](crate::Engine::salvage).
     pub gaps: Vec<Gap>,
-    /// This shard may have held partitions of which no trace is left.
+    /// This shard may have lost entire partitions without a trace.
     pub is_forgetful: bool,
 }
 
-/// A tail of the log that was being written when the process or machine stopped.
+/// A torn WAL tail, in flight when the process or machine stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// Where the first broken frame stands.
+    /// The file of the first torn frame.
     pub file: FileId,
     /// Its offset in the file.
     pub offset: u64,
     /// Its sequence; the next run writes this sequence again.
     pub frame_sequence: u64,
-    /// Whole frames behind it, which were not acknowledged either.
+    /// Intact frames after it, also unacknowledged.
     pub frames_whole: u64,
 }
 
-/// A partition as the log describes it.
+/// A partition's recovered state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveredPartition {
     /// Which partition.
     pub id: PartitionId,
-    /// Its life.
+    /// Its generation.
     pub generation: Generation,
     /// What [`Engine::create_partition`](crate::Engine::create_partition) was given.
     pub meta: Vec<u8>,
@@ -130,25 +130,25 @@ pub struct RecoveredPartition {
     pub last_timestamp: Timestamp,
     /// The greatest ballot in it.
     pub promised: Ballot,
-    /// The log says that entries up to here are chosen. They are applied.
+    /// The last entry that the WAL marks as chosen. Entries up to it are applied.
     pub applied: Position,
-    /// The owner's state that came with the last installed snapshot, if there was one.
+    /// The caller's state from the last installed snapshot, if any.
     pub begun: Option<Vec<u8>>,
-    /// The newest applied entry since then for each kind of lasting note, in slot order.
+    /// The newest applied entry since then for each kind of lasting metadata, in slot order.
     pub lasting: Vec<Entry>,
-    /// Recently applied entries since then with other notes.
+    /// Recently applied entries since then with other metadata.
     pub noted: Vec<Entry>,
-    /// What it has lost of what was acknowledged. Nobody may rely on such a partition, and it may promise nothing.
-    /// Everything that is left is applied.
+    /// Acknowledged data that was lost. Such a replica must not be trusted or make promises. All remaining entries are
+    /// applied.
     pub missing: Option<Missing>,
     /// Entries that are not known to be chosen, with their checksums.
     pub pending: Vec<(Entry, u128)>,
 }
 
-/// The changes of an entry. Nearly every one has a single change, which lies in the entry itself.
+/// An entry's operations. The common single operation is stored inline.
 pub type Operations = SmallVec<[Operation; 1]>;
 
-/// The note of an entry. A short one, like that of nearly every write, lies in the entry itself.
+/// Entry metadata. Stored inline if short, as for nearly every write.
 pub type NoteBytes = SmallVec<[u8; 48]>;
 
 /// One entry of a partition's log.
@@ -162,15 +162,14 @@ pub struct Entry {
     pub timestamp: Timestamp,
     /// What it changes, in order.
     pub operations: Operations,
-    /// A note for its owner, beside the changes.
+    /// Entry metadata, interpreted by the caller.
     pub note: NoteBytes,
-    /// Whether the note holds the owner's state from here on, until the next lasting note of its kind.
+    /// Whether the metadata is caller state that lasts until the next lasting metadata of its kind.
     pub lasting: bool,
-    /// Whether the note begins with its kind and the version of its format, a byte each. Those of early programs do
-    /// not.
+    /// Whether the metadata starts with a kind byte and a version byte. Early versions wrote neither.
     pub has_kind: bool,
-    /// The log was known to be chosen up to here when this entry was written. Where only the log is kept, less may be
-    /// said: recovery applies that much, which lets it go. Not part of the entry's identity.
+    /// The commit index when this entry was written. A log replica may record less, since recovery applies, and so
+    /// discards, entries up to it. Not part of the entry's identity.
     pub chosen: Slot,
 }
 
@@ -181,7 +180,7 @@ impl Entry {
         entry_checksum(&self.header(partition, generation), previous, &self.operations, &self.note)
     }
 
-    /// The kind of the note; `None` if the note does not give one.
+    /// The metadata kind, if it has one.
     pub(crate) fn kind(&self) -> Option<u8> {
         self.note.first().copied().filter(|_| self.has_kind)
     }
@@ -227,16 +226,16 @@ pub struct RangeQuery {
     pub bytes_max: usize,
 }
 
-/// What a partition holds.
+/// A partition's item count and size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Items.
     pub items: u64,
-    /// Their sizes, as stored items name them in their headers.
+    /// Total size, as recorded in the item headers.
     pub bytes: u64,
 }
 
-/// The key and the image of an item, shared with the table.
+/// An item's key and image, shared with the memtable.
 pub type KeyAndImage = (Rc<[u8]>, Rc<[u8]>);
 
 /// A page of a range.
@@ -244,11 +243,11 @@ pub type KeyAndImage = (Rc<[u8]>, Rc<[u8]>);
 pub struct Page {
     /// Keys and images, in the order asked for.
     pub items: Vec<KeyAndImage>,
-    /// Whether the range holds more items behind the last one of this page.
+    /// Whether the range has more items after this page.
     pub more: bool,
 }
 
-/// Counters of an engine. They count since its start, unless they describe the present state.
+/// Engine counters (since startup) and gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EngineStatistics {
     /// Frames submitted.
@@ -261,8 +260,8 @@ pub struct EngineStatistics {
     pub frame_bytes: u64,
     /// Highest frame sequence known durable.
     pub frame_durable: u64,
-    /// Frames behind the last one that a later frame confirms as durable. If these are damaged, it cannot be told
-    /// whether they were ever acknowledged. Zero once an idle log has covered them.
+    /// Frames not yet confirmed durable by a later frame. Corruption in them looks like a torn write. Zero once an idle
+    /// WAL has written its covering frame.
     pub frames_uncovered: u64,
     /// Frames being written now.
     pub writes_in_flight: u64,
@@ -270,38 +269,38 @@ pub struct EngineStatistics {
     pub frames_queued: u64,
     /// Bytes of the segments in use now.
     pub wal_bytes: u64,
-    /// The log's budget.
+    /// The WAL budget.
     pub wal_bytes_max: u64,
     /// Segments in use now.
     pub segments_live: u64,
     /// Segments ready to be used now.
     pub segments_free: u64,
-    /// Segments written over since the start.
+    /// Segments recycled since startup.
     pub segments_recycled: u64,
-    /// Bytes that all items will take once everything appended is applied.
+    /// Memtable bytes once all pending entries are applied.
     pub table_bytes: u64,
-    /// Items in the tables now, deletions that hide older items included.
+    /// Current memtable entries, including tombstones.
     pub table_items: u64,
     /// Bytes of entries appended and not yet applied.
     pub pending_bytes: u64,
-    /// The tables' budget.
+    /// The memtable budget.
     pub table_bytes_max: u64,
-    /// Memory of applied entries that are kept for others to catch up by.
+    /// Memory of applied entries cached for follower catch-up.
     pub recent_bytes: u64,
-    /// Entries read back from the log for others that lacked them.
+    /// Entries read back from the WAL for lagging replicas.
     pub entries_read_back: u64,
-    /// Memory that owners use to remember things about their partitions.
+    /// Memory charged for the caller's per-partition state.
     pub remembered_bytes: u64,
     /// Partitions here now.
     pub partitions: u64,
-    /// Appends refused because the tables were full.
+    /// Appends rejected because the memtables were full.
     pub refused_table_full: u64,
-    /// Appends refused because the log was full.
+    /// Appends rejected because the WAL was full.
     pub refused_log_full: u64,
-    /// Appends refused because the disk was full.
+    /// Appends rejected because the disk was full.
     pub refused_disk_full: u64,
-    /// Appends refused because the queue was full.
+    /// Appends rejected because the queue was full.
     pub refused_busy: u64,
-    /// Appends refused because little memory or log was left and their partition used more than its share.
+    /// Appends rejected because memory or WAL space was low and the partition exceeded its share.
     pub refused_above_share: u64,
 }

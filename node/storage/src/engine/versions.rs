@@ -1,20 +1,19 @@
-//! The version in which the log is written: that in which it was found, until nobody needs an earlier program any more.
+//! WAL format upgrades. The WAL keeps its existing version until rollback to an earlier release is no longer needed.
 
 use super::Engine;
 use crate::error::AdoptError;
 use evenkeel_host::{Disk, Runtime};
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// The version of the log, as far as that is durable.
+    /// The durable WAL format version.
     pub fn log_version(&self) -> u16 {
         self.inner.log.borrow().version()
     }
 
-    /// Has the log go on in the latest version, for good: earlier programs refuse it from then on. Returns when that is
-    /// durable.
+    /// Irreversibly upgrades the WAL to the latest format, which earlier releases reject. Returns when that is durable.
     ///
     /// # Errors
-    /// See [`AdoptError`]; the log may go on in the latest version all the same.
+    /// See [`AdoptError`]; the upgrade may still take effect.
     pub async fn adopt_log_version(&self) -> Result<(), AdoptError> {
         let durable = {
             let mut log = self.inner.log.borrow_mut();

@@ -1,5 +1,5 @@
-//! The content of a partition: a table in memory over a tree, the changes that pending entries will make to the table,
-//! and the results of merges. A partition that keeps only its log has none; its entries are only counted.
+//! A partition's data: memtable, tree, pending changes and flush state. A log replica has no data; only its entries'
+//! memory is counted.
 
 use super::pending::Pending;
 use crate::{
@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 #[derive(Debug, Default)]
 pub(crate) struct Content {
-    /// The partition keeps only its log.
+    /// The partition is a log replica.
     is_absent: bool,
     table: Table,
     pending: Pending,
@@ -42,12 +42,12 @@ impl Content {
         Content { table, tree, checkpoint: Some(checkpoint), ..Content::new(kind) }
     }
 
-    /// Whether the partition keeps only its log.
+    /// Whether the partition is a log replica.
     pub(crate) fn is_absent(&self) -> bool {
         self.is_absent
     }
 
-    /// What the partition keeps.
+    /// Storage replica or log replica.
     pub(super) fn kind(&self) -> MemberKind {
         if self.is_absent { MemberKind::Log } else { MemberKind::Storage }
     }
@@ -56,27 +56,27 @@ impl Content {
         &self.table
     }
 
-    /// The tree below the table; none while it is empty.
+    /// The tree; `None` while empty.
     pub(crate) fn tree(&self) -> Option<RootReference> {
         self.tree
     }
 
-    /// Rises when the content is replaced as a whole. The result of a merge that began before is then useless.
+    /// Increases when all data is replaced, invalidating any flush started earlier.
     pub(crate) fn edition(&self) -> u64 {
         self.edition
     }
 
-    /// Bytes of the table once everything pending is applied.
+    /// Memtable bytes once all pending entries are applied.
     pub(crate) fn bytes(&self) -> u64 {
         self.table.bytes().saturating_add_signed(self.pending.growth())
     }
 
-    /// Memory of entries that wait to be let go: all there is, if the partition keeps only its log.
+    /// Memory of a log replica's retained entries.
     pub(crate) fn waiting_bytes(&self) -> u64 {
         if self.is_absent { self.bytes() } else { 0 }
     }
 
-    /// Number and size of the items: an estimate while the table may hide or repeat items of the tree.
+    /// Item count and size; an estimate while the memtable may shadow tree items.
     pub(crate) fn counts(&self) -> Counts {
         let tree = |root: RootReference| Counts { items: root.item_count, bytes: root.item_bytes };
         self.table.counts_over(self.tree.map_or(Counts::default(), tree))
@@ -94,14 +94,13 @@ impl Content {
         operations.iter().map(each).sum()
     }
 
-    /// The newest image of a key, applied or not, as far as it is in memory. If neither entries nor table have the key,
-    /// the tree decides.
+    /// The newest in-memory image of a key, applied or not. `None` means that the tree must be consulted.
     pub(crate) fn newest(&self, key: &[u8]) -> Option<Newest> {
         let in_table = || Some(Newest { image: self.table.get(key)?.clone(), pending: None });
         self.pending.newest(key).or_else(in_table)
     }
 
-    /// Counts an entry that will change the content, or waits to be let go.
+    /// Charges the memory of a pending or retained entry.
     pub(super) fn charge(&mut self, entry: &Entry) {
         match self.is_absent {
             true => self.pending.hold(entry.operations.iter().map(waiting_bytes).sum()),
@@ -128,8 +127,7 @@ impl Content {
         self.pending.settle(key, &self.table);
     }
 
-    /// The contents of the two halves of a partition that is split at `key`. They share table and tree; nothing is
-    /// pending.
+    /// Splits at `key` into two children that share memtable and tree. Nothing may be pending.
     pub(super) fn split(self, key: &[u8]) -> [Content; 2] {
         assert!(!self.is_absent, "only content is split");
         let tree = self.tree;
@@ -147,12 +145,12 @@ impl Content {
         (self.damage, self.stuck_until_ns) = (None, 0);
     }
 
-    /// Pins the table as it is now, with everything applied up to `slot`.
+    /// Takes a snapshot of the memtable, applied up to `slot`.
     pub(crate) fn pin(&mut self, slot: Slot) -> Result<Pinned, TooManyFrozen> {
         self.table.pin(slot)
     }
 
-    /// The row that flips record: the result of the last merge.
+    /// The manifest row from the last flush.
     pub(crate) fn checkpoint(&self) -> Option<&InventoryRow> {
         self.checkpoint.as_ref()
     }
@@ -161,13 +159,13 @@ impl Content {
         self.checkpoint = Some(checkpoint);
     }
 
-    /// Makes flips record the content as damaged from now on, if `row` is still the present one.
+    /// Marks the manifest row as corrupt, if `row` is still current.
     pub(crate) fn mark_damaged(&mut self, row: &InventoryRow) -> bool {
         let checkpoint = self.checkpoint.as_mut().filter(|checkpoint| *checkpoint == row);
         checkpoint.map(InventoryRow::mark_damaged).is_some()
     }
 
-    /// Whether a merge is under way, or held off.
+    /// Whether a flush is running or blocked.
     pub(crate) fn is_merging(&self) -> bool {
         self.is_merging
     }
@@ -180,25 +178,25 @@ impl Content {
         self.is_merging = false;
     }
 
-    /// Takes over the result of a merge: a new tree that includes the frozen state.
+    /// Installs a flush's tree, which includes the frozen state.
     pub(crate) fn merged(&mut self, frozen: &Pinned, checkpoint: InventoryRow, mark: Option<Mark>) {
         self.take_tree(frozen, checkpoint.root);
         self.last_mark = mark.or(self.last_mark);
         self.checkpoint = Some(checkpoint);
     }
 
-    /// Takes over a tree that includes the frozen state.
+    /// Installs a tree that includes the frozen state.
     pub(crate) fn take_tree(&mut self, frozen: &Pinned, tree: Option<RootReference>) {
         self.table.merged(frozen);
         self.tree = tree;
     }
 
-    /// Notes that no other partition shares table or tree any more.
+    /// Records that memtable and tree are no longer shared.
     pub(super) fn stand_alone(&mut self) {
         self.table.stand_alone();
     }
 
-    /// A merge has met a page that cannot be read: no other merge begins before this time.
+    /// Defers flushes until `until_ns`, after an unreadable page.
     pub(crate) fn hold_back(&mut self, until_ns: u64) {
         self.stuck_until_ns = until_ns;
     }
@@ -207,7 +205,7 @@ impl Content {
         now_ns < self.stuck_until_ns
     }
 
-    /// Whether the owner has said where the next merge must end.
+    /// Whether a consistency point is pending.
     pub(crate) fn is_marked(&self) -> bool {
         self.marked.is_some()
     }
@@ -216,24 +214,24 @@ impl Content {
         self.marked = Some(marked);
     }
 
-    /// The state that the next merge must end with, without the part that merges have taken meanwhile.
+    /// Takes the pending consistency point's state, minus what has been flushed since.
     pub(crate) fn take_marked(&mut self) -> Option<Frozen> {
         let mut marked = self.marked.take()?;
         marked.table = self.table.unmerged(marked.table);
         Some(marked)
     }
 
-    /// The last mark at which a merge has ended.
+    /// The last flushed consistency point.
     pub(crate) fn last_mark(&self) -> Option<Mark> {
         self.last_mark
     }
 
-    /// The damage of the content, as far as it has been noticed.
+    /// The detected corruption, if any.
     pub(crate) fn damage(&self) -> Option<&Damage> {
         self.damage.as_ref()
     }
 
-    /// Notes damage; returns whether it is new.
+    /// Records corruption; returns whether it is new.
     pub(crate) fn note_damage(&mut self, damage: impl FnOnce() -> Damage) -> bool {
         let is_news = self.damage.is_none();
         self.damage.get_or_insert_with(damage);
@@ -253,12 +251,12 @@ pub(super) fn parts(operation: &Operation) -> (&Rc<[u8]>, Option<&Rc<[u8]>>) {
     }
 }
 
-/// Memory of an operation whose entry is kept for others.
+/// Memory of an operation retained by a log replica.
 fn waiting_bytes(operation: &Operation) -> u64 {
     cost(operation) + RECENT_ENTRY_OVERHEAD_BYTES
 }
 
-/// Most memory that the table takes for an operation.
+/// Upper bound on an operation's memtable memory.
 pub(crate) fn cost(operation: &Operation) -> u64 {
     let (key, image) = parts(operation);
     held_bytes(key, image.map(|image| &image[..]))

@@ -1,28 +1,26 @@
-//! What recovery read about a partition in the log: notes that only its owner understands, and what is missing.
+//! A partition's recovery results: entry metadata for the caller, and data loss.
 //!
-//! A gap in the log may hide entries of any partition, and promises. Either of these shows that a partition lacks
-//! nothing:
+//! A WAL gap may hide any partition's entries and promises. A partition is provably intact if:
 //!
-//! - a flip has recorded the partition at a time when the log had gone on behind the gap;
-//! - an entry behind the gap continues the known log. Its checksum covers all entries before it; nothing stood behind
-//!   it when it was written; and its ballot is no less than any that was promised before.
+//! - it was checkpointed after the gap; or
+//! - an entry after the gap chains to its known log. That entry's checksum covers the prefix, it was the last entry
+//!   when written, and its ballot is at least any promised before.
 //!
-//! Every other partition is *damaged*. It must not be relied on: its log may lack entries that it acknowledged, and it
-//! may give a promise that breaks an earlier one. Everything that is there is kept and applied, because it may be the
-//! only copy.
+//! Every other partition is *damaged* and must not be trusted: it may lack acknowledged entries or break an earlier
+//! promise. What remains is kept and applied, since this may be the only replica.
 
 use crate::engine::{Entry, Operations};
 use evenkeel_model::{LogTime, Slot};
 use std::{collections::VecDeque, fmt};
 
-/// What a damaged partition lacks. Nothing is specified if an earlier start found the damage.
+/// What a corrupt partition has lost. No details are set if an earlier recovery found the loss.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Missing {
     /// The first and the last slot whose entries are known to be gone.
     pub slots: Option<(Slot, Slot)>,
-    /// Whether entries behind its end may be lost.
+    /// Whether entries after its last may be lost.
     pub behind_end: bool,
-    /// Whether its description, or its owner's state, is lost.
+    /// Whether its description or the caller's state is lost.
     pub description: bool,
 }
 
@@ -43,19 +41,18 @@ impl fmt::Display for Missing {
 pub(crate) struct Found {
     begun: Option<Vec<u8>>,
     lasting: Vec<Entry>,
-    /// Each with the time of the log at which it was made.
+    /// Each with its log time.
     noted: VecDeque<(u64, Entry)>,
     time: LogTime,
     /// Recovery has not yet reached records that the checkpoint does not include.
     is_in_checkpoint: bool,
     missing: Option<Missing>,
-    /// An earlier start found damage: whatever the log says now, something is missing.
+    /// An earlier recovery found data loss, whatever the WAL shows now.
     was_damaged: bool,
 }
 
 impl Found {
-    /// What is known of a partition before the log behind its checkpoint is read; `state` is the owner's as of the
-    /// checkpoint.
+    /// The state before replay; `state` is the caller's at the checkpoint.
     pub(super) fn behind_checkpoint(state: Option<Vec<u8>>, is_damaged: bool) -> Found {
         let missing = is_damaged.then(Missing::default);
         let was_damaged = is_damaged;
@@ -70,15 +67,15 @@ impl Found {
         self.is_in_checkpoint = false;
     }
 
-    /// The log restarts here, with the state that the owner recorded for that.
+    /// Restarts the log with the caller's recorded state.
     pub(crate) fn begin(&mut self, state: &[u8]) {
         (self.begun, self.time) = (Some(state.to_vec()), LogTime::default());
         self.lasting.clear();
         self.noted.clear();
     }
 
-    /// Keeps the notes of an applied entry for the owner: the last lasting note of each kind, and other notes for
-    /// `notes_ns` of the log's time.
+    /// Retains an applied entry's metadata for the caller: the latest lasting one per kind, and others for `notes_ns`
+    /// of log time.
     pub(crate) fn keep_for_owner(&mut self, entry: &Entry, notes_ns: u64) {
         let now_ns = self.time.advance(entry.timestamp);
         if entry.lasting {
@@ -93,13 +90,13 @@ impl Found {
         }
     }
 
-    /// Takes what was kept: the state that the log began with, lasting notes, and others.
+    /// Takes the base state, the lasting metadata and the other metadata.
     pub(super) fn take_for_owner(&mut self) -> (Option<Vec<u8>>, Vec<Entry>, Vec<Entry>) {
         let noted = std::mem::take(&mut self.noted).into_iter().map(|(_, entry)| entry).collect();
         (self.begun.take(), std::mem::take(&mut self.lasting), noted)
     }
 
-    /// Acknowledged data that the partition has lost. Nobody may rely on such a partition.
+    /// Acknowledged data that was lost. Such a partition must not be trusted.
     pub(crate) fn missing(&self) -> Option<Missing> {
         self.missing
     }
@@ -108,23 +105,23 @@ impl Found {
         self.missing = missing;
     }
 
-    /// Notes that the partition's description, or its owner's state, is lost.
+    /// Records that the description or the caller's state is lost.
     pub(crate) fn miss_description(&mut self) {
         self.missing.get_or_insert_default().description = true;
     }
 
-    /// Notes that entries behind the end may be lost.
+    /// Records that entries after the last may be lost.
     pub(super) fn miss_end(&mut self) {
         self.missing.get_or_insert_default().behind_end = true;
     }
 
-    /// Notes that the entries of these slots are lost.
+    /// Records that these slots are lost.
     pub(crate) fn miss(&mut self, first: Slot, last: Slot) {
         let slots = &mut self.missing.get_or_insert_default().slots;
         *slots = Some(slots.map_or((first, last), |known| (known.0.min(first), known.1.max(last))));
     }
 
-    /// Nothing is missing behind the end. If nothing else was missing, the partition is whole.
+    /// Records that the tail is complete. If nothing else is missing, the partition is intact.
     pub(super) fn vouch(&mut self) {
         if let Some(missing) = &mut self.missing {
             missing.behind_end = false;

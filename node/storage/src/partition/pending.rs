@@ -1,5 +1,4 @@
-//! The effect that unapplied entries will have on a table: the newest image of each key that they name, and how much
-//! the table will grow.
+//! The effect of pending entries on a memtable: the newest image of each key they write, and the net growth.
 
 use super::content::parts;
 use crate::{
@@ -15,18 +14,18 @@ use std::{
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     keys: HashMap<Rc<[u8]>, PendingKey>,
-    /// How much the table grows, or shrinks, once everything pending is applied.
+    /// Net memtable growth once all pending entries are applied.
     growth: i64,
 }
 
 #[derive(Clone, Debug)]
 struct PendingKey {
     image: Option<Rc<[u8]>>,
-    /// The newest entry that names the key.
+    /// The newest entry that writes the key.
     slot: Slot,
-    /// Number of entries that name it.
+    /// Number of entries that write it.
     entries: u32,
-    /// Memory that the image will take in the table, and memory that it will free there.
+    /// Memtable memory that the image will use, and that it will free.
     cost: u64,
     replaces: u64,
 }
@@ -47,7 +46,7 @@ impl Pending {
         Some(Newest { image: pending.image.clone(), pending: Some(pending.slot) })
     }
 
-    /// Memory that the table will take for a key, if an entry that names it is pending.
+    /// The memtable memory that a key will use, if it has a pending write.
     pub(super) fn cost(&self, key: &[u8]) -> Option<u64> {
         self.keys.get(key).map(|pending| pending.cost)
     }
@@ -71,17 +70,17 @@ impl Pending {
         }
     }
 
-    /// Counts memory of an entry that changes no table.
+    /// Charges memory for an entry that does not affect the memtable.
     pub(super) fn hold(&mut self, bytes: u64) {
         self.growth += bytes.cast_signed();
     }
 
-    /// Such memory is free again.
+    /// Releases such memory.
     pub(super) fn let_go(&mut self, bytes: u64) {
         self.growth -= bytes.cast_signed();
     }
 
-    /// Notes that one of the entries that name a key has changed the table.
+    /// Records that one pending write to `key` was applied.
     pub(super) fn settle(&mut self, key: Rc<[u8]>, table: &Table) {
         let MapEntry::Occupied(mut known) = self.keys.entry(key) else { return };
         self.growth -= known.get().growth();

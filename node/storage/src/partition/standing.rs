@@ -1,4 +1,4 @@
-//! The standing of a partition in its shard, and its promises.
+//! A partition's identity, lifecycle stage and promises.
 
 use crate::engine::Isolation;
 use evenkeel_model::{Ballot, Generation, Timestamp};
@@ -6,15 +6,15 @@ use evenkeel_model::{Ballot, Generation, Timestamp};
 /// Where a partition is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// In the log, or in the last flip.
+    /// In the WAL or the last checkpoint.
     Recorded,
-    /// Nowhere until a flip records it. It takes no records before.
+    /// Nowhere until the next checkpoint commit; it accepts no records before that.
     Sealed,
-    /// In the log, as a part of one that was split and is still whole on disk; that one had this life.
+    /// In the WAL, as a child of this parent incarnation, which awaits its physical split.
     Part(u64),
 }
 
-/// The standing of a partition.
+/// A partition's identity, lifecycle stage and promises.
 #[derive(Debug)]
 pub(crate) struct Standing {
     generation: Generation,
@@ -47,8 +47,8 @@ impl Standing {
         self.generation
     }
 
-    /// A number that tells this partition from all others that this process has had. A dropped partition may come back
-    /// in the same generation, and work begun for the old one is then useless.
+    /// The incarnation number, unique within this process. A dropped partition may be recreated in the same generation,
+    /// which invalidates work started for the old one.
     pub(crate) fn life(&self) -> u64 {
         self.life
     }
@@ -62,12 +62,12 @@ impl Standing {
         &self.meta
     }
 
-    /// Gives it another description.
+    /// Replaces the description.
     pub(crate) fn describe(&mut self, meta: &[u8]) {
         self.meta = meta.to_vec();
     }
 
-    /// Another replica takes it over, with this description. It has promised nothing yet.
+    /// Hands it to a new replica with this description and no promises.
     pub(super) fn hand_on(&mut self, meta: &[u8]) {
         self.describe(meta);
         self.promised = Ballot::default();
@@ -78,7 +78,7 @@ impl Standing {
         self.promised
     }
 
-    /// Notes a promise that has been written.
+    /// Records a logged promise.
     pub(crate) fn note_promise(&mut self, ballot: Ballot) {
         self.promised = self.promised.max(ballot);
     }
@@ -88,7 +88,7 @@ impl Standing {
         self.last_timestamp
     }
 
-    /// Notes the ballot and timestamp of an entry or a checkpoint.
+    /// Records the ballot and timestamp of an entry or checkpoint.
     pub(crate) fn note(&mut self, ballot: Ballot, timestamp: Timestamp) {
         self.note_promise(ballot);
         self.last_timestamp = self.last_timestamp.max(timestamp);
@@ -102,7 +102,7 @@ impl Standing {
         self.stage == Stage::Sealed
     }
 
-    /// The life of the partition that this one is a part of, while that is still whole on disk.
+    /// The parent's incarnation, until the physical split.
     pub(crate) fn part_of(&self) -> Option<u64> {
         match self.stage {
             Stage::Part(whole) => Some(whole),
@@ -110,7 +110,7 @@ impl Standing {
         }
     }
 
-    /// Memory that its owner uses to remember things about it.
+    /// Memory charged for the caller's state.
     pub(crate) fn remembered_bytes(&self) -> u64 {
         self.remembered_bytes
     }

@@ -1,5 +1,4 @@
-//! The end of a partition's log: its unapplied entries, some applied ones before them, and the segments of the shard's
-//! log that it needs.
+//! The tail of a partition's log: pending entries, a cache of applied ones, and the WAL segments it needs.
 
 mod recent;
 mod trail;
@@ -24,18 +23,18 @@ pub(crate) struct Tail {
     moved_frame: u64,
     /// The entries up to `end`: all unapplied ones, and before them some applied ones.
     entries: VecDeque<Held>,
-    /// The entries before the first of these, and where they are in the log.
+    /// WAL index of the earlier, evicted entries.
     trail: Trail,
     pending_bytes: u64,
     /// Bytes of the applied entries in memory, and the limit for them.
     kept_bytes: u64,
     kept_bytes_max: u64,
     logged_bytes: u64,
-    /// The segment with the record of its creation, needed until a flip has recorded the partition.
+    /// The segment of its create record, needed until its first checkpoint.
     created_in: Option<u32>,
     /// The segments with its records, oldest first, each with the last slot of entries there.
     segments: VecDeque<(u32, Slot)>,
-    /// Others need the entries behind this slot.
+    /// Other replicas need the entries after this slot.
     held_behind: Option<Slot>,
 }
 
@@ -43,7 +42,7 @@ pub(crate) struct Tail {
 struct Held {
     entry: Entry,
     checksum: u128,
-    /// Place of its record: the frame, and the earliest segment that it can be in.
+    /// Its record's frame and earliest possible segment.
     at: RecordPlace,
 }
 
@@ -60,7 +59,7 @@ impl Tail {
         Tail { created_in: created_at.map(|at| at.segment), ..Tail::behind(Position::default(), frame) }
     }
 
-    /// A tail without entries behind the given applied entry.
+    /// An empty tail after the given applied entry.
     pub(super) fn behind(applied: Position, applied_frame: u64) -> Tail {
         Tail {
             end: applied,
@@ -94,7 +93,7 @@ impl Tail {
         self.pending_bytes
     }
 
-    /// The entries that are not applied, with their checksums and places.
+    /// The pending entries, with their checksums and WAL locations.
     pub(crate) fn pending(&self) -> impl Iterator<Item = (&Entry, u128, RecordPlace)> {
         let first = self.index(self.applied.slot.next());
         self.entries.range(first..).map(|held| (&held.entry, held.checksum, held.at))
@@ -121,7 +120,7 @@ impl Tail {
         if slot == before.slot { Some(before) } else { self.held(slot).map(Held::position) }
     }
 
-    /// Adds an entry behind the last one.
+    /// Appends an entry.
     pub(super) fn append(&mut self, entry: Entry, checksum: u128, at: RecordPlace) {
         let bytes = entry_bytes(&entry);
         self.logged_bytes += bytes;
@@ -130,7 +129,7 @@ impl Tail {
         self.end = self.entries.back().expect("pushed on the line above").position();
     }
 
-    /// Drops the entries behind `slot`; none of them is applied.
+    /// Drops the entries after `slot`; none may be applied.
     pub(super) fn truncate(&mut self, slot: Slot) {
         assert!(slot >= self.applied.slot, "what is applied is never dropped");
         let keep = self.index(slot.next());
@@ -143,8 +142,8 @@ impl Tail {
         self.pending_bytes = self.pending().map(|(entry, ..)| entry_bytes(entry)).sum();
     }
 
-    /// Notes that everything up to `slot` is accepted under `ballot`. Ballots never rise from one slot to the next, so
-    /// the walk back ends early.
+    /// Marks everything up to `slot` as accepted under `ballot`. Ballots never increase along the log, so the backward
+    /// scan can stop early.
     pub(super) fn accept(&mut self, ballot: Ballot, slot: Slot) {
         if slot <= self.applied.slot {
             return;
@@ -155,7 +154,7 @@ impl Tail {
         }
     }
 
-    /// Applies the next entry: shows it to `visit`, and hands its operations to `change`.
+    /// Applies the next entry, passing it to `visit` and its operations to `change`.
     pub(super) fn apply_next(
         &mut self,
         visit: &mut impl FnMut(&Entry) -> ControlFlow<()>,
@@ -178,11 +177,11 @@ impl Tail {
         flow
     }
 
-    /// Restarts the log behind a chosen entry: only what continues that entry stays. Records before `frame` are no
-    /// longer needed.
+    /// Restarts the log after a chosen entry, keeping only entries that chain to it. Records before `frame` become
+    /// obsolete.
     pub(super) fn begin(&mut self, base: Position, frame: u64) {
         let continues = self.position(base.slot) == Some(base);
-        // The entries that continue an entry stand behind that entry's own record.
+        // Entries that chain to an entry follow its record in the WAL.
         self.applied_frame = match self.held(base.slot).filter(|_| continues) {
             Some(held) => held.at.frame,
             None if continues => self.applied_frame,
@@ -200,17 +199,17 @@ impl Tail {
         self.count_pending();
     }
 
-    /// Recovery has read the log up to the frame before this one, so no applied entry is in a later frame.
+    /// Replay has reached `next_frame`, so all applied entries are in earlier frames.
     pub(super) fn pass_log(&mut self, next_frame: u64) {
         self.applied_frame = next_frame;
     }
 
-    /// The last frame with entries that were written once more. Their first records remain valid until it is durable.
+    /// The last frame with rewritten entries. The originals stay valid until it is durable.
     pub(crate) fn moved_frame(&self) -> u64 {
         self.moved_frame
     }
 
-    /// Notes that an unapplied entry has another record, further on in the log.
+    /// Records the new location of a rewritten pending entry.
     pub(crate) fn moved(&mut self, slot: Slot, at: RecordPlace) {
         let index = self.index(slot);
         self.entries[index].at = at;
@@ -227,7 +226,7 @@ impl Tail {
         self.segments.front().map(|&(segment, _)| segment)
     }
 
-    /// The segments that the log keeps for it, and with them all later ones.
+    /// The WAL segments it pins; all later ones are kept too.
     pub(crate) fn kept_segments(&self) -> impl Iterator<Item = u32> + use<> {
         self.oldest_records_in().into_iter().chain(self.created_in)
     }
@@ -237,12 +236,12 @@ impl Tail {
         self.kept_segments().min()
     }
 
-    /// Sets behind which slot others need the entries; `None` if they need none.
+    /// Sets the slot after which other replicas need entries; `None` if they need none.
     pub(crate) fn hold_behind(&mut self, slot: Option<Slot>) {
         self.held_behind = slot;
     }
 
-    /// The oldest segment with entries that others need.
+    /// The oldest segment with entries that other replicas need.
     pub(crate) fn held_segment(&self) -> Option<u32> {
         let behind = self.held_behind?;
         self.segments.iter().find(|(_, upto)| *upto > behind).map(|&(segment, _)| segment)
@@ -257,11 +256,11 @@ impl Tail {
     /// The first frame that is still needed once all applied entries are in the tree; `newest` is the frame of the
     /// newest record.
     pub(super) fn frame_behind_applied(&self, newest: u64) -> u64 {
-        // If nothing is pending, all needed records come behind those that exist.
+        // With nothing pending, only future records are needed.
         self.pending().next().map_or(self.applied_frame.max(newest), |(_, _, at)| at.frame)
     }
 
-    /// Notes the segment of one of its records; `slot` is that of an entry, or 0.
+    /// Tracks the segment of a record; `slot` is the entry's, or 0.
     pub(crate) fn note_segment(&mut self, segment: u32, slot: Slot) {
         match self.segments.back_mut() {
             Some((last, upto)) if *last == segment => *upto = slot.max(*upto),
@@ -269,8 +268,8 @@ impl Tail {
         }
     }
 
-    /// Releases its records before `segment`, with `logged_bytes` of entries, because a flip has made them durable.
-    /// Returns the segments that were needed before.
+    /// Releases its records before `segment`, totalling `logged_bytes` of entries, after a checkpoint commit. Returns
+    /// the previously pinned segments.
     pub(crate) fn let_go(&mut self, segment: u32, logged_bytes: u64) -> impl Iterator<Item = u32> + use<> {
         let before = self.oldest_records_in();
         while self.segments.front().is_some_and(|&(oldest, _)| oldest < segment) {
@@ -280,12 +279,12 @@ impl Tail {
         before.into_iter().chain(self.created_in.take())
     }
 
-    /// Shows where in the log the entries are that are no longer in memory.
+    /// The WAL index of evicted entries.
     pub(crate) fn trail(&self) -> &Trail {
         &self.trail
     }
 
-    /// Notes that frames of the log before this one are gone.
+    /// Drops index entries for WAL frames before this one.
     pub(crate) fn forget_trail(&mut self, frame: u64) {
         self.trail.forget(frame);
     }

@@ -1,7 +1,7 @@
-//! Restores partitions from the records of the log when a shard starts.
+//! Rebuilds partitions from WAL records at startup.
 //!
-//! Only entries that the log says are chosen are applied; the rest waits until the owner knows. An entry that takes the
-//! slot of an older one drops it and all that follow.
+//! Only entries marked as chosen are applied; the rest stay pending for consensus to decide. An entry that overwrites a
+//! slot drops the old entries from there on.
 
 use super::{Orphan, Partitions};
 use crate::{
@@ -23,7 +23,7 @@ impl Partitions {
             return Ok(());
         }
         if self.is_salvage {
-            // The record that ended its previous life may be lost.
+            // The previous incarnation's drop record may be lost.
             self.remove(id, at);
         }
         if self.map.contains_key(&id) || self.orphans.contains_key(&id) {
@@ -38,13 +38,12 @@ impl Partitions {
         Ok(())
     }
 
-    /// Whether a creation comes later than everything that the inventory knows of the partition, so that it begins
-    /// another life.
+    /// Whether a create record is newer than the partition's manifest row, and so starts a new incarnation.
     fn is_behind(&self, id: PartitionId, at: RecordPlace) -> bool {
         self.get(id).is_some_and(|partition| !partition.is_younger_than(at))
     }
 
-    /// Whether the inventory holds this life of a partition, or a later one, and so includes its creation.
+    /// Whether the manifest has this or a later generation of the partition, and so covers its creation.
     fn is_of_the_past(&self, id: PartitionId, generation: Generation) -> bool {
         let checkpoint = self.map.get(&id).and_then(|partition| partition.content.checkpoint());
         checkpoint.is_some_and(|checkpoint| generation <= checkpoint.generation)
@@ -61,8 +60,8 @@ impl Partitions {
         }
     }
 
-    /// Repeats a split, behind the last entry of the parent. If the log has no longer all of the parent, both children
-    /// have been in an inventory, and are there or have ended since.
+    /// Replays a split after the parent's last entry. If the parent can no longer be recovered, both children were
+    /// checkpointed and are either in the manifest or dropped since.
     fn replay_split(&mut self, at: RecordPlace, record: &RecordView<'_>) -> Result<(), ReplayFault> {
         let RecordHeader { partition: id, generation, slot, .. } = record.header;
         let (key, children) = read_split(record.payload)?;
@@ -73,7 +72,7 @@ impl Partitions {
             return Ok(());
         }
         self.orphans.remove(&id);
-        // The record of a child's end may be lost too, and a salvage goes on without it.
+        // A child's drop record may be lost too; salvage continues without it.
         let is_missing = |child: &&Child<'_>| !self.is_salvage && !self.map.contains_key(&child.id);
         for child in children.iter().filter(is_missing) {
             self.orphans.entry(child.id).or_insert_with(|| Orphan {
@@ -91,7 +90,7 @@ impl Partitions {
         let RecordHeader { partition: id, generation, .. } = record.header;
         let (notes_ns, is_salvage) = (self.notes_ns, self.is_salvage);
         if is_salvage && self.get(id).is_none_or(|present| present.standing.generation() < generation) {
-            // The records of its creation and of the end of its previous life are lost.
+            // Its create record and the previous incarnation's drop record are lost.
             self.remove(id, at);
             let mut nameless = Partition::new(generation, MemberKind::Storage, Vec::new(), Some(at));
             nameless.found.miss_description();
@@ -169,11 +168,11 @@ fn replay(
 ) -> Result<(), ReplayFault> {
     let header = &record.header;
     if !partition.passes_checkpoint(at, record) {
-        // The checkpoint holds what was promised in earlier frames, unless that was another replica's word.
+        // The checkpoint covers promises in earlier frames, except those of a previous replica.
         let is_last =
             partition.content.checkpoint().is_some_and(|checkpoint| at.frame == checkpoint.log.frame);
         if is_last && header.ballot > partition.standing.promised() {
-            // The promise was made after the merge began, in the frame that was open then, so this is its only record.
+            // The promise was made after the flush started, in the frame open at that time, so this is its only record.
             partition.tail.note_segment(at.segment, Slot(0));
             partition.standing.note_promise(header.ballot);
         }

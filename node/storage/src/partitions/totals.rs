@@ -1,5 +1,5 @@
-//! What the partitions of a shard add up to, and which of them somebody has to look at. Both are kept up with each
-//! change, so that thousands of idle partitions cost nothing.
+//! Shard-wide totals and indexes of the partitions that need attention. Both are updated incrementally, so idle
+//! partitions cost nothing.
 
 use crate::partition::{Order, Partition, Recent};
 use evenkeel_model::PartitionId;
@@ -9,26 +9,26 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Totals {
     pub(super) bytes: u64,
-    /// The part of it that waits in partitions that keep only their log.
+    /// The part held by log replicas.
     pub(super) waiting_bytes: u64,
     pub(super) pending_bytes: u64,
-    /// Items in tables, deletions that hide older items included.
+    /// Memtable entries, including tombstones.
     pub(super) items: u64,
-    /// Memory of the applied entries that partitions keep for others to catch up by.
+    /// Memory of applied entries cached for follower catch-up.
     pub(super) recent_bytes: u64,
-    /// Partitions with such entries, ordered by when the oldest entry of each gives way.
+    /// Partitions with cached entries, in eviction order.
     pub(super) recent: BTreeSet<(Order, PartitionId)>,
-    /// Memory that owners use to remember things about their partitions.
+    /// Memory charged for the caller's per-partition state.
     pub(super) remembered_bytes: u64,
-    /// Partitions with known places in the log, ordered by the frame of the first one of each.
+    /// Partitions with WAL waypoints, ordered by their first waypoint's frame.
     pub(super) trails: BTreeSet<(u64, PartitionId)>,
-    /// Partitions that have something in memory that a merge puts into the tree, or for which the log keeps segments.
+    /// Partitions that have unflushed data or pin WAL segments.
     pub(super) mergeable: BTreeSet<PartitionId>,
     /// Partitions with a tree.
     pub(super) planted: BTreeSet<PartitionId>,
 }
 
-/// What one partition adds to them.
+/// One partition's contribution to the totals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Account {
     bytes: u64,
@@ -60,7 +60,7 @@ impl Account {
 }
 
 impl Totals {
-    /// A partition adds something else from now on. One that is not there adds nothing.
+    /// Updates a partition's contribution. An absent partition contributes nothing.
     pub(super) fn change(&mut self, id: PartitionId, before: Account, now: Account) {
         self.bytes = self.bytes - before.bytes + now.bytes;
         self.waiting_bytes = self.waiting_bytes - before.waiting_bytes + now.waiting_bytes;
@@ -84,7 +84,7 @@ fn enlist(list: &mut BTreeSet<PartitionId>, id: PartitionId, was_on: bool, is_on
     }
 }
 
-/// Gives a partition another place in a list, or none.
+/// Moves a partition within an ordered index, or removes it.
 fn reorder<K: Ord + Copy>(
     list: &mut BTreeSet<(K, PartitionId)>,
     id: PartitionId,
@@ -135,7 +135,7 @@ mod tests {
         partitions.counted(id, |partition| partition.apply(Slot(slot), |_| ControlFlow::Continue(())));
     }
 
-    /// The totals, made anew from all partitions.
+    /// Recomputes the totals from scratch.
     fn anew(partitions: &Partitions) -> Totals {
         let mut totals = Totals::default();
         for (&id, partition) in &partitions.map {

@@ -1,14 +1,14 @@
-//! Partitions that were split and are still whole on disk.
+//! Parent partitions that are split logically but not yet physically.
 //!
-//! Those that took the place of such a partition are its *parts*. They share its table and tree. Of all of them only the
-//! whole one has a row in the inventory, and the log keeps what a start needs to split it again: its records behind that
-//! row, and the record of the split. This ends once every part has pages of its own, other content, or an end.
+//! The children (*parts*) share the parent's memtable and tree. Only the parent has a manifest row, and the WAL keeps
+//! what recovery needs to repeat the split: the records since that row and the split record. This ends once every child
+//! has its own tree, has installed a snapshot or is dropped.
 //!
-//! A part that is split gives its place to its children, so no split has to wait for another one. Only while the whole
-//! one is being cut does it keep its place: it will get pages of its own, and its children then share these.
+//! A child that splits is replaced by its own children, so splits never wait for each other. During the parent's
+//! physical split it stays listed instead: it gets its own tree, which its children then share.
 //!
-//! A start makes parts again that were split in turn, unless the inventory has a partition of that id. A later partition
-//! may have taken that id. So it gets no row before the cut: its row would hide what the earlier one was split into.
+//! Recovery recreates such intermediate children unless the manifest has a partition with their id. A later partition
+//! that reuses the id therefore gets no row before the physical split, since it would hide the earlier one's children.
 
 use super::{Gone, Partitions};
 use crate::{
@@ -21,26 +21,26 @@ use crate::{
 use evenkeel_model::PartitionId;
 use std::collections::btree_map::Entry;
 
-/// A partition that was split and is still whole on disk.
+/// A parent partition awaiting its physical split.
 #[derive(Debug)]
 pub(crate) struct Whole {
     id: PartitionId,
-    /// Its row in the inventory; `None` while it is only in the log.
+    /// Its manifest row; `None` while it exists only in the WAL.
     checkpoint: Option<InventoryRow>,
-    /// The segments of the log that are kept for it.
+    /// The WAL segments it pins.
     segments: Vec<u32>,
-    /// The partitions that a start splits again: this one, and parts that were split in turn.
+    /// The partitions whose splits recovery replays: this one and any children split in turn.
     split: Vec<PartitionId>,
-    /// The last frame that says what has become of a part. It must be durable before the whole one's row goes.
+    /// The last frame that records a child's outcome. It must be durable before the parent's row is removed.
     frame: u64,
-    /// Those that share it, in the order of their keys.
+    /// The children, in key order.
     parts: Vec<PartitionId>,
-    /// The owner knows the parts.
+    /// The caller has the current list of children.
     is_told: bool,
-    /// A merge that began before the split is under way, or a cut.
+    /// A physical split, or a flush started before the split, is in progress.
     is_merging: bool,
     is_being_cut: bool,
-    /// The life of the one that is being cut, if this is a part of it.
+    /// The incarnation of its own parent, if that is being physically split.
     inside: Option<u64>,
     stuck_until_ns: u64,
 }
@@ -50,7 +50,7 @@ impl Whole {
         self.checkpoint.as_ref()
     }
 
-    /// Puts others in the place of a part.
+    /// Replaces a child with other partitions.
     fn put_in_place(&mut self, of: PartitionId, others: &[PartitionId]) {
         let place = self.parts.iter().position(|part| *part == of).expect("it is a part, if not all of it");
         drop(self.parts.splice(place..=place, others.iter().copied()));
@@ -59,8 +59,8 @@ impl Whole {
 }
 
 impl Partitions {
-    /// Puts two partitions in the place of one, whose last entry is `end`; the record of that is at `at`. A start that
-    /// repeats the split may find a child in the inventory: that one needs nothing of the parent any more.
+    /// Replaces a partition, whose last entry is `end`, with two children; the split record is at `at`. During replay,
+    /// a child already in the manifest no longer depends on the parent.
     pub(crate) fn split(
         &mut self,
         id: PartitionId,
@@ -99,7 +99,7 @@ impl Partitions {
         self.give_up(life);
     }
 
-    /// Notes that a part needs nothing of the whole any more, as the log says up to `frame`.
+    /// Records that a child no longer depends on its parent, as of WAL frame `frame`.
     pub(super) fn leave(&mut self, life: u64, part: PartitionId, frame: u64) {
         let whole = self.uncut.get_mut(&life).expect("it is there as long as it has parts");
         whole.put_in_place(part, &[]);
@@ -107,7 +107,7 @@ impl Partitions {
         self.give_up(life);
     }
 
-    /// Gives up a partition that nobody shares any more.
+    /// Releases a parent that no child depends on.
     fn give_up(&mut self, life: u64) {
         let Entry::Occupied(whole) = self.uncut.entry(life) else { return };
         if whole.get().parts.is_empty() {
@@ -119,14 +119,14 @@ impl Partitions {
         }
     }
 
-    /// Whether a start splits an earlier partition of this id again, because not all that came of it is cut yet. A later
-    /// one must not be in the inventory then.
+    /// Whether recovery would replay the split of an earlier partition with this id, because its descendants are not
+    /// all physically split. If so, a later one must stay out of the manifest.
     pub(crate) fn is_uncut(&self, id: PartitionId) -> bool {
         self.uncut.values().any(|whole| whole.split.contains(&id))
     }
 
     fn may_be_cut_now(&self, whole: &Whole, now_ns: u64) -> bool {
-        // The rows of the parts come when that of the whole one goes, so only other ones may be in their way.
+        // The children's rows replace their own parent's, so only other parents can conflict.
         let others = || self.uncut.values().filter(|other| !std::ptr::eq(*other, whole));
         let is_free = |part: &PartitionId| {
             self.get(*part).is_some_and(Partition::may_be_merged)
@@ -136,12 +136,12 @@ impl Partitions {
         !whole.is_merging && whole.inside.is_none() && !is_stuck && whole.parts.iter().all(is_free)
     }
 
-    /// Whether there is something to cut now.
+    /// Whether a physical split can start now.
     pub(crate) fn may_cut(&self, now_ns: impl Fn() -> u64) -> bool {
         self.uncut.values().any(|whole| self.may_be_cut_now(whole, now_ns()))
     }
 
-    /// Tells the owner what may be cut now, those first that were split first.
+    /// Reports the parents ready for a physical split, oldest first.
     pub(crate) fn tell_uncut(&mut self, now_ns: u64) -> Vec<Uncut> {
         let may_be_cut = |(_, whole): &(&u64, &Whole)| self.may_be_cut_now(whole, now_ns);
         let lives: Vec<u64> = self.uncut.iter().filter(may_be_cut).map(|(life, _)| *life).collect();
@@ -153,8 +153,8 @@ impl Partitions {
         lives.into_iter().map(tell).collect()
     }
 
-    /// The life and the parts of a partition that may be cut now, if the owner knows them. It must be told again before
-    /// the next attempt.
+    /// The incarnation and children of a parent ready for a physical split, if they were reported to the caller. Each
+    /// attempt needs a new report.
     pub(crate) fn take_told(&mut self, id: PartitionId, now_ns: u64) -> Option<(u64, Vec<PartitionId>)> {
         let is_meant = |(_, whole): &(&u64, &Whole)| {
             whole.id == id && whole.is_told && self.may_be_cut_now(whole, now_ns)
@@ -165,7 +165,7 @@ impl Partitions {
         Some((life, whole.parts.clone()))
     }
 
-    /// Notes that a cut has begun. Returns the row that it replaces.
+    /// Starts a physical split. Returns the row that it replaces.
     pub(crate) fn begin_cut(&mut self, life: u64) -> Option<InventoryRow> {
         let whole = self.uncut.get_mut(&life)?;
         (whole.is_merging, whole.is_being_cut) = (true, true);
@@ -175,7 +175,7 @@ impl Partitions {
         whole.checkpoint.clone()
     }
 
-    /// Notes that a merge or a cut has ended, however it went.
+    /// Records the end of a flush or physical split, successful or not.
     pub(crate) fn end_merge(&mut self, id: PartitionId, life: u64) {
         match self.get_mut(id).filter(|partition| partition.standing.life() == life) {
             Some(partition) => partition.content.end_merge(),
@@ -186,7 +186,7 @@ impl Partitions {
     fn end_merge_of_whole(&mut self, life: u64) {
         let Some(whole) = self.uncut.get_mut(&life) else { return };
         (whole.is_merging, whole.is_being_cut) = (false, false);
-        // The cut has failed. Parts that were split meanwhile give their place to their children.
+        // The physical split failed. Children that split meanwhile are replaced by their own children.
         let is_inside = |(_, whole): &(&u64, &Whole)| whole.inside == Some(life);
         let inside: Vec<u64> = self.uncut.iter().filter(is_inside).map(|(life, _)| *life).collect();
         for inner in inside {
@@ -204,24 +204,24 @@ impl Partitions {
         }
     }
 
-    /// A cut has met a page that cannot be read: the next one does not begin before this time.
+    /// Defers the physical split until `until_ns`, after an unreadable page.
     pub(crate) fn hold_back_cut(&mut self, life: u64, until_ns: u64) {
         self.uncut.get_mut(&life).into_iter().for_each(|whole| whole.stuck_until_ns = until_ns);
     }
 
-    /// Whether a partition still has these parts.
+    /// Whether a parent still has exactly these children.
     pub(crate) fn is_made_of(&self, life: u64, parts: impl Iterator<Item = PartitionId>) -> bool {
         self.uncut.get(&life).is_some_and(|whole| whole.parts.iter().copied().eq(parts))
     }
 
-    /// All parts of a partition have pages of their own. Its own ones have been given up.
+    /// Finishes a physical split: every child has its own tree, and the parent's pages are released.
     pub(crate) fn end_cut(&mut self, life: u64) {
         let Whole { frame, segments, .. } = self.uncut.remove(&life).expect("it is there until it is cut");
         self.gone.push(Gone { unreleased: None, frame, segments });
     }
 
-    /// Takes over the result of a merge, or of a cut, that began before the split with the tree at `from`: all parts have
-    /// the new tree then. Returns whether there was anything to take it over.
+    /// Gives all children the tree from a flush or physical split that started from `from` before the split. Returns
+    /// whether any took it.
     pub(crate) fn merged_before_split(
         &mut self,
         life: u64,
@@ -242,13 +242,13 @@ impl Partitions {
         true
     }
 
-    /// The segments of the log that are kept for partitions which have ended.
+    /// The WAL segments pinned by dropped or split partitions.
     pub(crate) fn kept_for_ended(&self) -> impl Iterator<Item = u32> {
         let uncut = self.uncut.values().flat_map(|whole| &whole.segments);
         uncut.chain(self.gone.iter().flat_map(|gone| &gone.segments)).copied()
     }
 
-    /// Makes flips record a partition as damaged if one of its parts is, and `row` is still the present one.
+    /// Marks the row of a corrupt child's parent as corrupt, if `row` is still current.
     pub(super) fn mark_uncut_damaged(&mut self, row: &InventoryRow) -> bool {
         let map = &self.map;
         let is_damaged =

@@ -1,14 +1,11 @@
-//! The four copies of the superblock. They make a flip take effect all at once or not at all.
+//! The four superblock copies, which make a checkpoint commit atomic.
 //!
-//! A flip writes copies 1 and 2, flushes, then writes copies 3 and 4 and flushes. So one of the two pairs
-//! is whole at every moment. Two equal copies, in any places, make a valid superblock. If there are several
-//! of these, the one with the highest sequence counts. A single copy proves nothing: it may be one that
-//! should have been overwritten.
+//! A commit writes and syncs copies 1 and 2, then copies 3 and 4, so one pair is always intact. Any two equal copies
+//! form a valid superblock, and the highest sequence wins. A single copy proves nothing: it may be stale.
 //!
-//! The copies are 64 KiB apart, so that no page of flash holds two of them. Opening first rewrites all
-//! copies that differ from the valid superblock, before anything else is written.
+//! The copies are 64 KiB apart, so no flash page holds two. On open, stale copies are rewritten before any other write.
 //!
-//! This module knows nothing of the inventory.
+//! This module does not interpret the manifest.
 
 use super::superblock::{Superblock, SuperblockFault};
 use crate::error::OpenError;
@@ -28,11 +25,11 @@ pub struct Anchored {
     pub stale: Vec<usize>,
 }
 
-/// Reads the copies. `None` if no two are equal and there is no sign of an earlier flip: the file is new,
-/// or its first superblock was being written.
+/// Reads the copies. `None` if no two match and there is no sign of an earlier checkpoint: the file is new or its first
+/// superblock was torn.
 ///
 /// # Errors
-/// There is damage, or a later version has written at least one copy: healing would destroy it.
+/// Corruption, or a later version wrote at least one copy, which repair would destroy.
 pub async fn read<D: Disk>(disk: &D) -> Result<Option<Anchored>, OpenError> {
     let mut copies = Vec::with_capacity(COPY_BLOCKS.len());
     for block in COPY_BLOCKS {
@@ -103,7 +100,7 @@ pub async fn write_copies<D: Disk>(
     for &copy in copies {
         let mut buffer = disk.page_buffer(BLOCK_BYTES);
         superblock.encode(&mut buffer);
-        // The call submits the write, so all are under way before the first is waited for.
+        // The call submits the write, so all are in flight before the first await.
         writes.push(disk.write(FileId::Pages, COPY_BLOCKS[copy] * BLOCK_BYTES as u64, buffer));
     }
     for write in writes {

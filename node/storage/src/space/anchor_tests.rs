@@ -1,4 +1,4 @@
-//! Power cuts at every moment of a flip, and damage to every copy and every pair of copies.
+//! Power cuts at every step of a checkpoint commit, and corruption of every copy and pair of copies.
 
 use super::{super::superblock::tests, *};
 use crate::space::HEAD_BLOCKS;
@@ -71,7 +71,7 @@ fn with_three_copies_damaged_it_is_reported_and_never_guessed() {
     assert!(found.ends_with("sequence 5"), "{found}");
 }
 
-/// Runs the flip from 5 to 6 until `steps` operations have completed, and returns the disk.
+/// Runs the commit from 5 to 6 for `steps` operations and returns the disk.
 fn flip_until(steps: usize) -> (MemoryDisk, bool) {
     let disk = anchored(5);
     let mut flip = Box::pin({

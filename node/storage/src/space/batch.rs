@@ -1,10 +1,9 @@
-//! Writes pages in bursts. Each burst is flushed before the next one is written.
+//! Writes pages in bursts, syncing each before writing the next.
 //!
-//! A burst is at most [`BURST_BYTES`]: the log shares the device, and its flushes would otherwise have to
-//! wait for everything written since the last one. While one burst is being written the next is gathered,
-//! so a batch holds at most two in memory.
+//! A burst is at most [`BURST_BYTES`], because the WAL shares the device and its syncs wait for all unsynced data. The
+//! next burst is buffered while one is written, so a batch holds at most two in memory.
 //!
-//! This module knows nothing of inventories, and treats pages as plain bytes.
+//! Pages are opaque bytes here.
 
 use super::{
     Extent, PageKind, PageReference,
@@ -26,7 +25,7 @@ pub struct Batch<D: Disk, R: Runtime> {
     blocks: Rc<RefCell<Blocks>>,
     burst: Burst,
     writing: Option<Detached<Result<(), SpaceError>>>,
-    /// Set when [`finish`](Batch::finish) has handed the batch on.
+    /// Set by [`finish`](Batch::finish).
     is_finished: bool,
 }
 
@@ -37,7 +36,7 @@ struct Blocks {
     released: ExtentSet,
 }
 
-/// A finished batch, whose pages are durable and wait for a flip. Dropping it undoes them.
+/// A finished batch, whose pages are durable and await a checkpoint commit. Dropping it rolls it back.
 pub struct Finished<D: Disk, R: Runtime> {
     inner: Rc<Inner<D, R>>,
     pub(super) allocated: ExtentSet,
@@ -73,8 +72,8 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         Ok(reference)
     }
 
-    /// Gives up a page. Its blocks are free once a flip with this batch is durable and no older pin is
-    /// held. The page may be one that this batch wrote.
+    /// Releases a page, possibly one written by this batch. Its blocks are freed once the batch's checkpoint is durable
+    /// and no older pin remains.
     pub fn release(&mut self, extent: Extent) {
         self.blocks.borrow_mut().released.insert(extent.into());
     }
@@ -85,7 +84,7 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         self.wait().await
     }
 
-    /// Flushes, and hands the batch on to a flip.
+    /// Syncs the batch and readies it for a checkpoint commit.
     pub async fn finish(mut self) -> Result<Finished<D, R>, SpaceError> {
         self.flush().await?;
         // A failed sync by another caller may have lost what was written here.
@@ -126,7 +125,7 @@ impl<D: Disk, R: Runtime> Drop for Batch<D, R> {
             inner.space.borrow_mut().extents.abandon(&allocated);
             return;
         };
-        // A write still under way could otherwise overwrite blocks that have a new owner.
+        // An in-flight write could otherwise overwrite reallocated blocks.
         self.pages.inner.runtime.spawn(async move {
             let _ = writing.done().await;
             inner.space.borrow_mut().extents.abandon(&allocated);
@@ -135,7 +134,7 @@ impl<D: Disk, R: Runtime> Drop for Batch<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Finished<D, R> {
-    /// How many blocks a flip with this batch will make free.
+    /// Blocks that committing this batch will free.
     pub(crate) fn released_blocks(&self) -> u64 {
         self.released.blocks()
     }
@@ -157,7 +156,7 @@ impl<D: Disk, R: Runtime> Drop for Finished<D, R> {
 #[derive(Debug, Default)]
 struct Burst {
     bytes: Vec<u8>,
-    /// Places of the bytes; adjacent ones are joined.
+    /// Target extents, with adjacent ones coalesced.
     extents: Vec<Extent>,
 }
 
@@ -211,7 +210,7 @@ pub(super) fn cut<D: Disk>(disk: &D, extent: Extent, mut bytes: &[u8], chunks: &
 }
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
-    /// Writes the chunks in bursts, each flushed.
+    /// Writes the chunks in bursts, syncing each.
     pub(super) async fn write_chunks(self: &Rc<Self>, chunks: Vec<Chunk<D>>) -> Result<(), DiskError> {
         let mut chunks = chunks.into_iter().peekable();
         let mut writes = Vec::with_capacity(chunks.len());
@@ -225,8 +224,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 writes.push(self.disk.write(FileId::Pages, chunk.offset, chunk.buffer));
             }
             drop(together);
-            // Every write is waited for, even if an earlier one failed: none may still be under way
-            // afterwards.
+            // Await every write even after a failure, so that none stays in flight.
             let mut written = Ok(());
             for write in writes.drain(..) {
                 written = written.and(write.await.map(drop));

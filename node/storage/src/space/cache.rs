@@ -1,14 +1,14 @@
-//! Clean pages in memory, within a budget of bytes.
+//! The page cache: clean pages within a byte budget.
 //!
-//! - Inner pages have priority over leaves: they may take nearly all of the budget, and leaves get what is left. Within
-//!   each kind a scan-resistant policy (Clock-PRO, from `quick_cache`) decides.
-//! - Overlapping reads of one page share one device read, which goes on even if all its callers leave.
-//! - A page is checked against its reference whenever it comes from the device. One that fails the check is counted and
-//!   never kept, and the error has all details.
-//! - A page is handed out by reference, so an evicted page lives on while someone reads it.
-//! - Pages that will be needed soon are read together if they are neighbours on the device (`together`).
+//! - Inner pages may take nearly all of the budget; leaves get the rest. Each kind uses scan-resistant eviction
+//!   (Clock-PRO, from `quick_cache`).
+//! - Concurrent reads of a page share one device read, which continues even if all are cancelled.
+//! - Every page read from the device is verified against its reference. A mismatch is counted, never cached, and
+//!   reported in detail.
+//! - Pages are reference-counted, so an evicted page stays valid for its readers.
+//! - Adjacent pages are prefetched in one read (`together`).
 //!
-//! The cache does not know what is in a page, or which pages are in use.
+//! The cache neither interprets pages nor tracks which are live.
 
 mod together;
 
@@ -27,15 +27,13 @@ use std::{
     rc::Rc,
 };
 
-/// Memory that a page takes besides its bytes and the heads of its keys: its buffer's header, its entry and its place
-/// in the table.
+/// Overhead per page, excluding key heads: buffer header, cache entry and hash table slot.
 const PAGE_OVERHEAD_BYTES: u64 = 192;
-/// The heads of a page's keys take at most the size of the page divided by this.
+/// Key heads use at most 1/N of a page's size.
 const PAGE_TO_HEADS: usize = 32;
-/// The budget divided by this is always left to leaves.
+/// 1/N of the budget is reserved for leaves.
 const LEAF_SHARE: u64 = 16;
-/// Number of steps in which inner pages take budget from leaves. Each change of a capacity costs the policy some of its
-/// memory of evicted pages.
+/// Number of steps in which budget moves from leaves to inner pages. Each resize loses some eviction history.
 const STEPS: u64 = 32;
 
 /// A page in memory, aligned for direct IO and shared.
@@ -53,15 +51,14 @@ impl<B> Page<B> {
         Page(Rc::new(Shared { buffer, sound: OnceCell::new() }))
     }
 
-    /// The heads of its keys, if it was already checked as a sound page of this kind. It need not be checked again
-    /// then.
+    /// The page's key heads, if it was already validated as this kind.
     pub(crate) fn sound(&self, kind: PageKind) -> Option<&Heads> {
         self.0.sound.get().filter(|(of, _)| *of == kind).map(|(_, heads)| heads)
     }
 }
 
 impl<B: Deref<Target = [u8]>> Page<B> {
-    /// Notes that the page was checked and has this many keys.
+    /// Marks the page as validated, with `count` keys.
     pub(crate) fn set_sound<'a>(&'a self, kind: PageKind, count: usize, key: impl Fn(usize) -> &'a [u8]) {
         let heads = || Heads::of(count, key, self.len() / PAGE_TO_HEADS);
         self.0.sound.get_or_init(|| (kind, heads()));
@@ -88,7 +85,7 @@ pub enum PageError {
     /// The device failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The page differs from what its parent refers to.
+    /// The page does not match the checksum in its reference.
     #[error(
         "{file} at block {block} ({blocks} blocks) is corrupt: expected checksum {expected:016x}, found {found:016x}"
     )]
@@ -97,7 +94,7 @@ pub enum PageError {
         file: FileId,
         /// Its first block.
         block: u64,
-        /// How many.
+        /// Its length in blocks.
         blocks: u32,
         /// The checksum in the reference.
         expected: u64,
@@ -106,7 +103,7 @@ pub enum PageError {
     },
 }
 
-/// What the cache has done, since it was made.
+/// Page cache counters and gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CacheCounts {
     /// Reads of inner pages answered from memory.
@@ -117,13 +114,13 @@ pub struct CacheCounts {
     pub leaf_hits: u64,
     /// Reads of leaves that were not in memory.
     pub leaf_misses: u64,
-    /// Misses that waited for a device read already under way.
+    /// Misses that joined an in-flight read.
     pub shared_reads: u64,
     /// Device reads.
     pub device_reads: u64,
     /// Bytes read from the device.
     pub device_read_bytes: u64,
-    /// Pages that were evicted to make room.
+    /// Pages evicted.
     pub evictions: u64,
     /// Pages whose checksum was wrong.
     pub corrupt_pages: u64,
@@ -141,7 +138,7 @@ struct Entry<B> {
     page: Page<B>,
 }
 
-/// Most memory that a page takes.
+/// Upper bound on a cached page's memory.
 const fn page_cost(page_bytes: usize) -> u64 {
     (page_bytes + page_bytes / PAGE_TO_HEADS) as u64 + PAGE_OVERHEAD_BYTES
 }
@@ -167,7 +164,7 @@ impl<B> Lifecycle<u64, Entry<B>> for Evictions {
     }
 }
 
-/// Spreads block numbers (the finaliser of SplitMix64), in the same way in every run.
+/// A deterministic hasher for block numbers (the SplitMix64 finaliser).
 #[derive(Clone, Copy, Debug, Default)]
 struct BlockHasher(u64);
 
@@ -196,7 +193,7 @@ type BlockHash = BuildHasherDefault<BlockHasher>;
 type Pages<B> = unsync::Cache<u64, Entry<B>, Bytes, BlockHash, Evictions>;
 type Reading<B> = Detached<Result<Page<B>, PageError>>;
 
-/// A page that is in memory, or on its way there.
+/// A page that is cached or being read.
 #[derive(Debug)]
 pub(crate) enum Begun<B> {
     Here(Page<B>),
@@ -249,7 +246,7 @@ impl<B> State<B> {
     /// The page if it is in memory. An older page of the same blocks does not count.
     fn find(&mut self, reference: &PageReference, kind: PageKind, passes_through: bool) -> Option<Page<B>> {
         let (pages, key) = (self.pages(kind), &reference.extent.first_block);
-        // Pages that are got again and again are kept; a peek changes nothing.
+        // `get` counts as a use for eviction; `peek` does not.
         let entry = if passes_through { pages.peek(key) } else { pages.get(key) };
         let page = entry.filter(|entry| entry.reference == *reference).map(|entry| entry.page.clone());
         let counts = &mut self.counts;
@@ -263,7 +260,7 @@ impl<B> State<B> {
         page
     }
 
-    /// The page if it is in memory, or its read if one is under way.
+    /// The cached page or its in-flight read.
     fn find_begun(
         &mut self,
         reference: &PageReference,
@@ -299,7 +296,7 @@ impl<B> State<B> {
     }
 }
 
-/// The pages of one shard that are in memory. A clone is the same cache.
+/// A shard's page cache. Clones share it.
 pub struct PageCache<D: Disk> {
     disk: D,
     state: Rc<RefCell<State<D::Buffer>>>,
@@ -340,7 +337,7 @@ impl<D: Disk> PageCache<D> {
         begun.page().await
     }
 
-    /// Ends the read of a page, and keeps the page if it is whole.
+    /// Completes a page read, caching the page if it is intact.
     fn keep(&self, reference: PageReference, kind: PageKind, read: &Result<Page<D::Buffer>, PageError>) {
         let mut state = self.state.borrow_mut();
         state.reading.remove(&reference);
@@ -349,7 +346,7 @@ impl<D: Disk> PageCache<D> {
         }
     }
 
-    /// Reads the page from the device, even if it is in memory; it is not kept.
+    /// Reads the page from the device, bypassing the cache.
     pub async fn read_from_device<R: Runtime>(
         &self,
         runtime: &R,
@@ -390,12 +387,12 @@ impl<D: Disk> PageCache<D> {
         Ok(Page::new(buffer))
     }
 
-    /// Keeps a page that was just written.
+    /// Caches a page that was just written.
     pub fn insert(&self, reference: PageReference, kind: PageKind, page: Page<D::Buffer>) {
         self.state.borrow_mut().insert(reference, kind, page);
     }
 
-    /// Forgets the pages that begin in these blocks, which are free now.
+    /// Invalidates the pages that start in these freed blocks.
     pub fn forget(&self, blocks: Range<u64>) {
         let state = &mut *self.state.borrow_mut();
         for first_block in blocks {
@@ -405,7 +402,7 @@ impl<D: Disk> PageCache<D> {
         state.share_budget();
     }
 
-    /// What it has done, and what it holds.
+    /// Cache statistics.
     pub fn counts(&self) -> CacheCounts {
         let state = self.state.borrow();
         CacheCounts {

@@ -1,4 +1,4 @@
-//! Tests of what the cache keeps, reads again, and refuses.
+//! Tests of page cache retention, re-reads and checksum failures.
 
 use super::*;
 use crate::space::Extent;

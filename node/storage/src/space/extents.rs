@@ -1,4 +1,4 @@
-//! The allocator of blocks. It decides who may write where, and when a released block may be used again.
+//! The block allocator, which also decides when a released block may be reused.
 //!
 //! A block is in exactly one of these states:
 //!
@@ -7,13 +7,12 @@
 //!                        └── abandon ──► free
 //! ```
 //!
-//! - *unpublished*: allocated, and no flip refers to it yet. A crash makes it free, so the map that a flip persists
-//!   counts it as free.
-//! - *pending*: released by the next flip or by the one under way. That flip is not durable yet, and a crash would
-//!   bring back the inventory that still refers to the block.
-//! - *pinned*: that flip, number s, is durable, but a snapshot pinned at or before s may still read the block.
+//! - *unpublished*: allocated but not in any checkpoint. A crash frees it, so the persisted free map counts it as free.
+//! - *pending*: released by the next or in-progress checkpoint. A crash would restore the manifest that still refers to
+//!   it.
+//! - *pinned*: that checkpoint, sequence s, is durable, but a snapshot pinned at or before s may still read the block.
 //!
-//! A pure state machine: it knows nothing of disks or of what the blocks hold.
+//! A pure state machine, unaware of disks and block contents.
 
 use super::{
     Extent, HEAD_BLOCKS,
@@ -22,7 +21,7 @@ use super::{
 };
 use std::{collections::VecDeque, ops::Range};
 
-/// Size of the free run in which allocations are tried first, so that whole bursts go to one place.
+/// Preferred size of the free run to allocate from, so that bursts are contiguous.
 const RUN_BLOCKS: u64 = 64;
 /// Maximum number of blocks freed in one step, so that no step takes long.
 const RECLAIM_BLOCKS: u64 = 1024;
@@ -30,13 +29,13 @@ const RECLAIM_BLOCKS: u64 = 1024;
 /// Use of the blocks of the page file. They add up to the length of the file without its head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpaceUsed {
-    /// Referred to by the last flip or the one under way, or allocated for the next one.
+    /// Referenced by the last or in-progress checkpoint, or allocated for the next.
     pub used_blocks: u64,
-    /// Used blocks that are allocated but not in any flip yet.
+    /// Used blocks not yet in any checkpoint.
     pub unpublished_blocks: u64,
     /// Free to be allocated.
     pub free_blocks: u64,
-    /// Released by a flip that is not durable yet.
+    /// Released by a checkpoint that is not durable yet.
     pub pending_blocks: u64,
     /// Released durably, and kept for a snapshot or not yet collected.
     pub pinned_blocks: u64,
@@ -47,26 +46,25 @@ pub struct SpaceUsed {
 pub struct Extents {
     blocks_total: u64,
     free: FreeMap,
-    /// Free blocks from which the next allocations are cut, one after the other.
+    /// The free run from which blocks are allocated sequentially.
     run: Range<u64>,
     unpublished: ExtentSet,
-    /// Released, for the next flip. The sets are not joined into one, because that would take time for every run at
-    /// once.
+    /// Released for the next checkpoint. The sets are not merged, which would take time for every run at once.
     released: Vec<ExtentSet>,
-    /// Released by the flip under way, with its sequence.
+    /// Released by the in-progress checkpoint, with its sequence.
     flipping: Option<(u64, Vec<ExtentSet>)>,
-    /// Released by durable flips, each set with its flip's sequence; sequences never fall.
+    /// Released by durable checkpoints, in sequence order.
     waiting: VecDeque<(u64, ExtentSet)>,
-    /// Sequences at which snapshots still held were taken, in rising order, each with the number of snapshots.
+    /// Pinned sequences in ascending order, each with its pin count.
     pins: VecDeque<(u64, u64)>,
-    /// The last durable flip.
+    /// The last durable checkpoint.
     durable: u64,
     /// Blocks that have become free since the last call of `take_freed`.
     freed: Vec<Range<u64>>,
 }
 
 impl Extents {
-    /// An allocator for a file of `blocks_total` blocks after flip `durable`; `free` are the free ones.
+    /// An allocator for a file of `blocks_total` blocks at checkpoint `durable`.
     pub fn new(blocks_total: u64, free: ExtentSet, durable: u64) -> Self {
         assert!(blocks_total >= HEAD_BLOCKS, "the head is there");
         assert!(free.first().is_none_or(|run| run.start >= HEAD_BLOCKS), "the head is never free");
@@ -84,7 +82,7 @@ impl Extents {
         }
     }
 
-    /// Notes that the file has grown to `blocks_total` blocks.
+    /// Records that the file has grown to `blocks_total` blocks.
     pub fn grow(&mut self, blocks_total: u64) {
         assert!(blocks_total > self.blocks_total, "a file grows");
         self.free.insert(self.blocks_total..blocks_total);
@@ -96,13 +94,13 @@ impl Extents {
         self.blocks_total
     }
 
-    /// The last durable flip.
+    /// The last durable checkpoint.
     pub fn durable(&self) -> u64 {
         self.durable
     }
 
-    /// Finds room: behind the last allocation if it fits there, else where a whole burst fits, else where it fits best.
-    /// `None` if no free run is long enough.
+    /// Allocates after the previous allocation, else in a run that fits a whole burst, else best fit. `None` if no free
+    /// run is long enough.
     pub fn allocate(&mut self, blocks: u32) -> Option<Extent> {
         assert!(blocks > 0, "an extent has blocks");
         self.reclaim();
@@ -124,7 +122,7 @@ impl Extents {
         Some(Extent { first_block, blocks })
     }
 
-    /// Frees blocks at once that no flip refers to. The caller makes sure that no write to them is still under way.
+    /// Immediately frees unpublished blocks. No write to them may be in flight.
     pub fn abandon(&mut self, unpublished: &ExtentSet) {
         for run in unpublished.iter() {
             self.unpublished.remove(run.clone());
@@ -133,20 +131,19 @@ impl Extents {
         }
     }
 
-    /// Notes that the next flip refers to these blocks.
+    /// Adds these blocks to the next checkpoint.
     pub fn publish(&mut self, blocks: &ExtentSet) {
         blocks.iter().for_each(|run| self.unpublished.remove(run));
     }
 
-    /// Notes that the next flip no longer refers to these blocks. If one of them is free already, or released twice,
-    /// the node stops when the flip's map is put together.
+    /// Releases these blocks with the next checkpoint. A double free panics when its free map is built.
     pub fn release(&mut self, blocks: ExtentSet) {
         let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else { return };
         assert!(first.start >= HEAD_BLOCKS && last.end <= self.blocks_total, "only what is used is released");
         self.released.push(blocks);
     }
 
-    /// Begins a flip and returns its sequence. Blocks released before this call become free once the flip is durable.
+    /// Starts a checkpoint commit and returns its sequence. Blocks released so far are freed once it is durable.
     pub fn begin_flip(&mut self) -> u64 {
         assert!(self.flipping.is_none(), "one flip at a time");
         let sequence = self.durable + 1;
@@ -154,7 +151,7 @@ impl Extents {
         sequence
     }
 
-    /// Notes that the flip under way is durable.
+    /// Marks the in-progress checkpoint as durable.
     pub fn flip_durable(&mut self, sequence: u64) {
         let (begun, released) = self.flipping.take().expect("a flip was begun");
         assert_eq!(begun, sequence, "flips become durable in order");
@@ -162,8 +159,8 @@ impl Extents {
         self.waiting.extend(released.into_iter().map(|blocks| (sequence, blocks)));
     }
 
-    /// Keeps everything that the last durable flip and later ones refer to, until [`unpin`](Self::unpin) is called with
-    /// the sequence returned. Blocks that the last durable flip released are also kept, if they are not free yet.
+    /// Pins the blocks of the last durable checkpoint and all later ones, until [`unpin`](Self::unpin) is called with
+    /// the returned sequence. Also pins blocks it released that are not yet free.
     pub fn pin(&mut self) -> u64 {
         match self.pins.back_mut() {
             Some((sequence, count)) if *sequence == self.durable => *count += 1,
@@ -188,7 +185,7 @@ impl Extents {
         }
     }
 
-    /// Frees some blocks that nobody can see any more; returns whether there were any.
+    /// Frees some unreachable blocks; returns whether there were any.
     pub fn reclaim(&mut self) -> bool {
         let mut left = RECLAIM_BLOCKS;
         while left > 0 {
@@ -210,7 +207,7 @@ impl Extents {
         left < RECLAIM_BLOCKS
     }
 
-    /// The blocks that have become free since the last call. Cached pages of them are useless.
+    /// The blocks freed since the last call, for cache invalidation.
     pub fn take_freed(&mut self) -> impl Iterator<Item = Range<u64>> {
         self.freed.drain(..)
     }
@@ -235,7 +232,7 @@ impl Extents {
         }
     }
 
-    /// Most bytes that [`encode_free`](Self::encode_free) will need, even if `more` extents are allocated first.
+    /// Upper bound on the output of [`encode_free`](Self::encode_free), even after `more` further allocations.
     pub fn encoded_free_bytes_max(&self, more: usize) -> usize {
         let waiting: usize = self.waiting.iter().map(|(_, released)| released.run_count()).sum();
         let flipping: usize = self.flipping().map(ExtentSet::run_count).sum();
@@ -243,8 +240,8 @@ impl Extents {
         encoded_bytes_max(runs, self.blocks_total)
     }
 
-    /// Appends the blocks that would be free after a crash right behind the flip under way: all blocks that its
-    /// inventory does not refer to. Everything in that inventory must be published.
+    /// Appends the in-progress checkpoint's free map: all blocks that its manifest does not reference. All that it does
+    /// must be published.
     pub fn encode_free(&self, bytes: &mut Vec<u8>) {
         assert!(self.flipping.is_some(), "a free map belongs to a flip");
         let mut run = ExtentSet::new();

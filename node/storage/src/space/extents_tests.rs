@@ -32,10 +32,9 @@ enum Block {
     Free,
     Unpublished,
     Used,
-    /// Released for this flip.
+    /// Released by this checkpoint.
     Released(u64),
-    /// Released for this flip. At some time nothing kept the block, so the allocator may have taken it
-    /// back.
+    /// Released by this checkpoint and unpinned at some point, so possibly reclaimed.
     Reclaimable(u64),
 }
 

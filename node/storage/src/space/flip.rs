@@ -1,7 +1,7 @@
-//! A flip replaces the present inventory with a new one and everything that it refers to.
+//! Checkpoint commit: atomically replaces the manifest and everything it references.
 //!
-//! The steps come in this order, each durable before the next: pages (their batches are finished), the
-//! pieces of the inventory, copies 1 and 2 of the superblock, copies 3 and 4.
+//! Each step is durable before the next: pages (in finished batches), manifest pieces, superblock copies 1 and 2,
+//! copies 3 and 4.
 
 use super::{
     Extent, PageReference, anchor,
@@ -17,17 +17,16 @@ use crate::{limits::INVENTORY_PIECE_BLOCKS_MAX, mistakes};
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, Runtime};
 use std::rc::Rc;
 
-/// A flip whose data is ready but not yet on the device.
+/// A checkpoint that is encoded but not yet written.
 struct Prepared<D: Disk> {
     superblock: Superblock,
     chunks: Vec<Chunk<D>>,
 }
 
 impl<D: Disk, R: Runtime> Pages<D, R> {
-    /// Makes `inventory` durable, with the pages of `finished`, and returns its sequence. Blocks that these
-    /// batches released are free once nobody with an older pin reads them. If there is no room, `finished`
-    /// is untouched and the call may be repeated; otherwise it is empty afterwards. The call waits for a
-    /// flip that is under way.
+    /// Commits `inventory` with the pages of `finished` and returns its sequence, after waiting for any commit in
+    /// progress. Blocks released by these batches are freed once no older pin remains. If space runs out, `finished` is
+    /// untouched and the call may be retried; otherwise it is drained.
     pub async fn flip(
         &self,
         inventory: &Inventory,
@@ -42,8 +41,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
                 break room;
             }
         };
-        // Nothing is awaited between here and the beginning of the flip, so that the free map is of one
-        // moment.
+        // No await between here and the start of the commit, so the free map is consistent.
         let Prepared { superblock, chunks } = inner.prepare(inventory, finished, room);
         let sequence = superblock.sequence;
         let flip = Rc::clone(inner);
@@ -56,14 +54,14 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
     }
 }
 
-/// Room for an inventory, given back if it is not used.
+/// Blocks allocated for a manifest; freed on drop if unused.
 struct Room<D: Disk, R: Runtime> {
     inner: Rc<Inner<D, R>>,
     pieces: Vec<Extent>,
 }
 
 impl<D: Disk, R: Runtime> Room<D, R> {
-    /// Allocates enough pieces for the inventory, even though that itself changes the free map in it.
+    /// Allocates enough pieces for the manifest, allowing for the resulting change in its free map.
     async fn find(
         inner: &Rc<Inner<D, R>>,
         inventory: &Inventory,
@@ -149,7 +147,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         Prepared { superblock, chunks }
     }
 
-    /// Spreads the bytes of an inventory over its pieces; zeros fill the rest.
+    /// Splits the encoded manifest across its pieces, zero-padded.
     fn cut_inventory(&self, bytes: &[u8], extents: &[Extent]) -> (Vec<PageReference>, Vec<Chunk<D>>) {
         let (mut pieces, mut chunks) = (Vec::with_capacity(extents.len()), Vec::new());
         let mut rest = bytes;

@@ -1,6 +1,6 @@
-//! Sets of blocks, kept as runs: joined when they touch, split when a part is taken. Also their encoding.
+//! Block sets stored as coalesced runs, and their encoding.
 //!
-//! [`ExtentSet`] is the set; `FreeMap` finds room in one by size. Neither knows why a block is in it.
+//! [`ExtentSet`] is the set; `FreeMap` indexes one by run size for allocation.
 
 use super::{
     Extent,
@@ -79,7 +79,7 @@ impl ExtentSet {
         self.join(range).0
     }
 
-    /// Like [`insert`](Self::insert), but also returns the runs before and behind that were joined to it.
+    /// Like [`insert`](Self::insert), but also returns the neighbouring runs that were coalesced.
     fn join(&mut self, range: Range<u64>) -> (Range<u64>, Option<u64>, Option<u64>) {
         assert!(range.start < range.end, "a run has blocks");
         let mut whole = range.clone();
@@ -184,7 +184,7 @@ impl FreeMap {
     }
 }
 
-/// Most bytes that [`encode_sets`] needs for this many runs of a file of `blocks_total`.
+/// Upper bound on the output of [`encode_sets`] for `runs` runs in a file of `blocks_total`.
 pub(super) fn encoded_bytes_max(runs: usize, blocks_total: u64) -> usize {
     variable_bytes(runs as u64) + runs * 2 * variable_bytes(blocks_total)
 }
@@ -233,7 +233,6 @@ pub(super) fn decode_set(reader: &mut Reader<'_>, within: Range<u64>) -> Result<
         runs.push((first, blocks));
         blocks_of_all += blocks;
     }
-    // The runs rise and do not touch, so the map can be built from the sorted list without a search for
-    // each.
+    // The runs are sorted and not adjacent, so the map can be bulk-built.
     Ok(ExtentSet { runs: runs.into_iter().collect(), blocks: blocks_of_all })
 }

@@ -1,4 +1,4 @@
-//! The inventory: which partitions a shard holds, where their trees are, and which blocks are free.
+//! The manifest: a shard's partitions, their tree roots and the free blocks.
 //!
 //! ```text
 //! offset  bytes  field
@@ -49,10 +49,10 @@
 //!                zeros
 //! ```
 //!
-//! All integers are little-endian. The bytes are cut into pieces, each in an extent. The superblock refers to every
-//! piece with its checksum, so that a piece that was lost or written elsewhere is noticed.
+//! All integers are little-endian. The bytes are split into pieces, one per extent. The superblock holds each piece's
+//! checksum, so lost or misdirected writes are detected.
 //!
-//! This module knows nothing of the pieces, and of a root only that it is a page.
+//! This module handles neither the pieces nor the contents of root pages.
 
 use super::{
     Extent, PageReference,
@@ -66,22 +66,22 @@ use crate::limits::{MEMO_BYTES_MAX, META_BYTES_MAX};
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Slot, Timestamp};
 use std::rc::Rc;
 
-/// The first four bytes of an inventory.
+/// The first four bytes of a manifest.
 pub const INVENTORY_MAGIC: u32 = 0x454B_4354;
-/// Version of an inventory without any loss.
+/// Base format version, without data loss flags.
 pub const INVENTORY_VERSION: u32 = 2;
-/// Version that also records what has been lost.
+/// Adds data loss flags.
 const INVENTORY_VERSION_OF_LOSS: u32 = 3;
-/// Version that also records which runs have written the log. Every flip has written it since it exists.
+/// Adds the WAL's run history. Every checkpoint since its introduction includes it.
 const INVENTORY_VERSION_OF_RUNS: u32 = 4;
-/// Version that also records which partitions keep only their log.
+/// Adds log replicas.
 const INVENTORY_VERSION_OF_LOGS: u32 = 5;
 
-/// Flag of an inventory from which partitions may be missing.
+/// Manifest flag: partitions may be missing.
 const FLAG_FORGETFUL: u32 = 1;
-/// Flag of a damaged partition, stored beside the length of its description.
+/// Marks a corrupt partition; stored in the description length field.
 const FLAG_DAMAGED: u32 = 1 << 31;
-/// Flag of a partition that keeps only its log, in the same place.
+/// Marks a log replica; stored in the same field.
 const FLAG_LOG: u32 = 1 << 30;
 const _: () = assert!(META_BYTES_MAX < FLAG_LOG as usize);
 
@@ -96,14 +96,14 @@ const STATE_BYTES: usize = 32;
 const RUN_BYTES: usize = 24;
 const STATE_AT: usize = PARTITION_BYTES - STATE_BYTES;
 
-/// The part of the log that a partition needs.
+/// The position from which a partition needs the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogPosition {
     /// The oldest segment with records that are not in the tree.
     pub segment: u32,
-    /// The frame of the first unapplied entry; if there was none, the newest frame at that time. Entries before this
-    /// frame are not needed, even if their slots are later: they were replaced, written once more, or belong to an
-    /// earlier life of the partition. All frames before it had been built when the partition was recorded.
+    /// The frame of the first pending entry, or the newest frame if there was none. Entries in earlier frames are
+    /// obsolete even if their slots are higher: they were overwritten, rewritten, or belong to an earlier incarnation.
+    /// All earlier frames were complete when the row was recorded.
     pub frame: u64,
 }
 
@@ -122,7 +122,7 @@ pub struct RootReference {
     pub content_hash: u128,
 }
 
-/// The state of a partition's owner at a slot. It has blocks of its own, so that flips need not write it again.
+/// The caller's partition state at a slot, stored in separate blocks so that commits need not rewrite it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateReference {
     /// The blocks.
@@ -131,18 +131,18 @@ pub struct StateReference {
     pub bytes: u32,
 }
 
-/// A partition as a flip makes it durable.
+/// A partition's manifest row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InventoryRow {
-    /// Which one.
+    /// The partition id.
     pub id: PartitionId,
-    /// Its life.
+    /// Its generation.
     pub generation: Generation,
-    /// What it keeps.
+    /// Storage replica or log replica.
     pub kind: MemberKind,
-    /// The owner's description of the partition.
+    /// The caller's description of the partition.
     pub meta: Rc<[u8]>,
-    /// The owner's state when that slot was applied.
+    /// The caller's state at the applied slot.
     pub state: Option<StateReference>,
     /// The last slot that is in the tree.
     pub applied: Slot,
@@ -150,49 +150,49 @@ pub struct InventoryRow {
     pub promised: Ballot,
     /// The timestamp of that slot's entry.
     pub timestamp: Timestamp,
-    /// The checksum of that slot's entry, which the log behind it continues.
+    /// The checksum of that slot's entry, to which later entries chain.
     pub checksum: u128,
-    /// Where the log must be read from.
+    /// Where WAL replay starts.
     pub log: LogPosition,
     /// The tree; none while it is empty.
     pub root: Option<RootReference>,
-    /// It lacks something acknowledged: nobody may rely on it.
+    /// It has lost acknowledged data and must not be trusted.
     pub is_damaged: bool,
 }
 
-/// All partitions of a shard at one flip.
+/// The manifest: all of a shard's partitions at one checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inventory {
-    /// The log is durable up to this frame. That includes the records that dropped the partitions missing here.
+    /// The WAL is durable up to this frame, including the drop records of omitted partitions.
     pub log_frame: u64,
-    /// Records were lost: there may have been partitions of which no trace is left.
+    /// Records were lost, possibly including entire partitions.
     pub is_forgetful: bool,
-    /// The runs that have written the log.
+    /// The runs that have written the WAL.
     pub history: History,
-    /// The memo of the shard's owner.
+    /// The caller's shard-level memo.
     pub memo: Rc<[u8]>,
-    /// By rising id.
+    /// By ascending id.
     pub partitions: Vec<InventoryRow>,
 }
 
-/// An inventory as it was found.
+/// A decoded manifest and its free map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DecodedInventory {
     /// The partitions.
     pub inventory: Inventory,
-    /// Blocks that hold neither the inventory nor anything that it refers to.
+    /// Blocks used by neither the manifest nor anything it references.
     pub free: ExtentSet,
 }
 
 impl Inventory {
-    /// Most bytes that [`encode`](Self::encode) needs if the free map takes up to `free_bytes_max`.
+    /// Upper bound on the output of [`encode`](Self::encode), given a free map of up to `free_bytes_max`.
     pub fn encoded_bytes_max(&self, free_bytes_max: usize) -> usize {
         let partitions = self.partitions.iter().map(|partition| PARTITION_BYTES + partition.meta.len());
         let runs = 8 + self.history.0.len() * RUN_BYTES + self.memo.len();
         HEADER_BYTES + partitions.sum::<usize>() + runs + free_bytes_max
     }
 
-    /// The bytes of the inventory of flip `sequence`, with the free map of `extents`.
+    /// Encodes the manifest of checkpoint `sequence`, with the free map of `extents`.
     pub fn encode(&self, sequence: u64, extents: &Extents) -> Vec<u8> {
         let rising = self.partitions.windows(2).all(|pair| pair[0].id < pair[1].id);
         assert!(rising, "partitions come by rising id, each once");
@@ -225,7 +225,7 @@ impl Inventory {
         if is_whole { INVENTORY_VERSION } else { INVENTORY_VERSION_OF_LOSS }
     }
 
-    /// Reads an inventory. It must belong to flip `sequence` and to a file of `blocks_total`.
+    /// Decodes a manifest, which must match checkpoint `sequence` and a file of `blocks_total`.
     pub fn decode(bytes: &[u8], sequence: u64, blocks_total: u64) -> Result<DecodedInventory, DecodeFault> {
         let reader = &mut Reader::new(bytes);
         reader.expect_u32(INVENTORY_MAGIC, "magic")?;

@@ -1,4 +1,4 @@
-//! The bytes of the inventory are frozen, read back as written, and refused if they are anything else.
+//! Manifest format tests: golden bytes, round trips and rejection of malformed input.
 
 use super::*;
 use proptest::prelude::*;
@@ -39,7 +39,7 @@ fn partition(id: u64, meta: &[u8], root: bool) -> InventoryRow {
     }
 }
 
-/// An allocator with a flip under way and three free runs.
+/// An allocator with a commit in progress and three free runs.
 fn extents() -> Extents {
     let mut free = ExtentSet::new();
     for run in [100..110, 300..700, 4000..BLOCKS] {

@@ -1,19 +1,17 @@
-//! Storage for the pages of a shard: extents of blocks in one page file, an inventory of what they hold,
-//! and the superblock that leads to the inventory.
+//! A shard's page file: extents of blocks, a manifest of their contents, and the superblock that points to it.
 //!
 //! ```text
 //! superblock (4 copies) ──► inventory (some extents) ──► root references ──► pages (an extent each)
 //!                                      └──► free extents
 //! ```
 //!
-//! - [`extents`] allocates and frees blocks, and never reuses a block that a snapshot can still see.
+//! - [`extents`] allocates and frees blocks, and never reuses one that a snapshot can see.
 //! - [`superblock`] and [`inventory`] are the formats; [`anchor`] reads and writes the four copies.
-//! - [`cache`] keeps clean pages within a budget.
+//! - [`cache`] caches clean pages within a budget.
 //! - [`pages`] ties them together: trees are built on [`Pages`].
 //!
-//! Everything is copy-on-write: a block is written only once before it is free again. A flip of the
-//! superblock replaces the whole inventory or nothing. This module knows nothing of what is in a page,
-//! except for its checksum.
+//! Everything is copy-on-write: a block is written once per allocation. Writing the superblock replaces the manifest
+//! atomically. Pages are opaque here, apart from their checksums.
 
 pub mod anchor;
 mod batch;
@@ -72,8 +70,7 @@ impl fmt::Display for Extent {
     }
 }
 
-/// The place of a page and the checksum of its bytes. It is stored outside of the page, so that a page that
-/// was lost or written elsewhere is noticed.
+/// A page's location and checksum. Stored outside the page, so that lost or misdirected writes are detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PageReference {
     /// The page's blocks.

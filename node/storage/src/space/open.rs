@@ -1,4 +1,4 @@
-//! Opens the page file as the last durable flip left it, or creates it.
+//! Opens the page file at its last durable checkpoint, or creates it.
 
 use super::{
     HEAD_BLOCKS, PageReference,
@@ -15,14 +15,14 @@ use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// What was found.
+/// The result of opening the page file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenedPages {
-    /// The partitions of the last durable flip.
+    /// The last durable checkpoint's manifest.
     pub inventory: Inventory,
     /// Its sequence; 0 for a new file.
     pub sequence: u64,
-    /// Copies of the superblock that had to be written again.
+    /// Superblock copies that were repaired.
     pub copies_healed: usize,
 }
 
@@ -53,8 +53,7 @@ impl PagesConfig {
 }
 
 impl<D: Disk, R: Runtime> Pages<D, R> {
-    /// Opens the pages of a shard. Nothing is written before the file is known to belong to the shard and
-    /// to be whole.
+    /// Opens a shard's page file. Writes nothing until the file is known to be intact and to belong to the shard.
     pub async fn open(
         disk: D,
         runtime: R,
@@ -118,7 +117,7 @@ async fn format<D: Disk, R: Runtime>(
     Ok((Pages::new(disk, runtime, config, extents, &superblock), opened))
 }
 
-/// Checks that nothing was ever written behind the head. Only then is a file without a superblock new.
+/// Checks that nothing was ever written after the head. Only then is a file without a superblock new.
 async fn check_empty<D: Disk>(disk: &D, length: u64) -> Result<(), OpenError> {
     let mut offset = HEAD_BLOCKS * BLOCK;
     while offset < length {
@@ -147,7 +146,7 @@ fn check_owner(superblock: &Superblock, config: &PagesConfig) -> Result<(), Open
     Ok(())
 }
 
-/// Reads and checks the inventory of a superblock. An offline inspection of the file begins with this too.
+/// Reads and verifies a superblock's manifest. Also used by offline inspection.
 pub async fn read_inventory<D: Disk>(
     disk: &D,
     superblock: &Superblock,

@@ -1,18 +1,17 @@
-//! The pages of one shard: read by reference, written in batches, and made permanent by flips.
+//! A shard's pages: read by reference, written in batches and committed by checkpoints.
 //!
 //! ```text
 //! batch ── write … write ── flush ── finish ──┐
 //! batch ── write ── release … ─────── finish ─┼──► flip(inventory) ──► durable, all or nothing
 //! ```
 //!
-//! - What a batch writes and releases takes effect with the flip that gets the finished batch. A batch that is dropped
-//!   leaves nothing behind, and neither does a crash.
-//! - A reader first takes a [`Pin`] and then a root. A root is replaced in memory before the flip that makes it durable
-//!   begins. So the pin keeps every page below a root that is taken after it.
-//! - After a failed write or sync nothing more is ever written, because it is not known what the device holds. Pages
-//!   can still be read.
+//! - A batch's writes and releases take effect with the checkpoint that commits it. Dropping it, or a crash, rolls it
+//!   back.
+//! - A reader takes a [`Pin`] first, then a root. Roots are replaced in memory before their checkpoint commit starts,
+//!   so a pin protects every page under any root taken after it.
+//! - After a failed write or sync the file is read-only, because its on-disk state is unknown.
 //!
-//! This module knows nothing of trees.
+//! This module is unaware of trees.
 
 pub use super::batch::{Batch, Finished};
 use super::{
@@ -30,14 +29,14 @@ use std::{
     rc::Rc,
 };
 
-/// How the page file of a shard is set up.
+/// Page file configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct PagesConfig {
-    /// The cluster; a file of another one is refused.
+    /// The cluster; another cluster's file is rejected.
     pub cluster: ClusterId,
-    /// The node; a file of another one is refused.
+    /// The node; another node's file is rejected.
     pub node: NodeId,
-    /// The shard; a file of another one is refused.
+    /// The shard; another shard's file is rejected.
     pub shard: ShardId,
     /// Length of a new file, a multiple of 4096.
     pub first_bytes: u64,
@@ -49,15 +48,15 @@ pub struct PagesConfig {
     pub cache_bytes: u64,
 }
 
-/// Nothing more can be written, for now or for good.
+/// The page file is full or has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpaceError {
-    /// There is no room, and the file cannot grow. This passes when pages are released or the disk has space again.
+    /// The file is full and cannot grow. Clears when pages are released or disk space is freed.
     #[error("the page file is full: {used} of {max} bytes are in use")]
     Full {
         /// Bytes in use.
         used: u64,
-        /// Maximum length of the file, if the file system has room for it.
+        /// The configured maximum file size.
         max: u64,
     },
     /// A write failed: no more pages are written.
@@ -70,19 +69,19 @@ pub enum SpaceError {
 pub struct WriteCounts {
     /// Pages written.
     pub pages: u64,
-    /// Bytes of pages and inventories written.
+    /// Page and manifest bytes written.
     pub bytes: u64,
-    /// Flushed bursts.
+    /// Bursts synced.
     pub bursts: u64,
-    /// Flips made durable.
+    /// Checkpoints committed.
     pub flips: u64,
-    /// Bytes of the inventories of these flips.
+    /// Manifest bytes of these checkpoints.
     pub inventory_bytes: u64,
     /// Times the file grew.
     pub growths: u64,
 }
 
-/// The pages of one shard. A clone is another handle of the same pages.
+/// A handle to a shard's page file. Clones share it.
 pub struct Pages<D: Disk, R: Runtime> {
     pub(super) inner: Rc<Inner<D, R>>,
 }
@@ -105,14 +104,14 @@ pub(super) struct Inner<D: Disk, R: Runtime> {
 #[derive(Debug)]
 pub(super) struct Space {
     pub(super) extents: Extents,
-    /// Where the inventory of the last flip is.
+    /// The extents of the last checkpoint's manifest.
     pub(super) inventory: Vec<Extent>,
-    /// Why nothing more is written, if a write has failed.
+    /// The error that made the file read-only, if any.
     pub(super) failed: Option<DiskError>,
-    /// The flip under way.
+    /// The checkpoint commit in progress.
     pub(super) flipping: Option<Detached<Result<(), SpaceError>>>,
     growing: Option<Detached<Result<(), SpaceError>>>,
-    /// The sync under way.
+    /// The sync in flight.
     syncing: Option<Detached<Result<(), DiskError>>>,
     /// The last attempt to grow found no space, so the next one waits until it is needed.
     starved: bool,
@@ -141,14 +140,14 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         Pages { inner: Rc::new(Inner { disk, runtime, config, cache, space, counts }) }
     }
 
-    /// The page, from memory or by one device read. It must have been flushed. A pin, or the caller in some other way,
-    /// must make sure that it is still in use.
+    /// Reads a page from the cache or with one device read. It must have been synced, and the caller must keep it live,
+    /// usually with a pin.
     pub async fn read(&self, reference: PageReference, kind: PageKind) -> Result<Page<D::Buffer>, PageError> {
         self.inner.cache.read(&self.inner.runtime, reference, kind).await
     }
 
-    /// Finds leaves in memory that are needed soon, or begins to read them. The reads keep what `pin` keeps, even if
-    /// nobody waits for them any more. A reader that `passes_through` does not make the cache keep what it finds.
+    /// Prefetches leaves. The reads hold `pin` even if the caller is cancelled. With `passes_through`, cache hits do
+    /// not count as uses.
     pub(crate) fn begin_leaves(
         &self,
         references: &[PageReference],
@@ -168,19 +167,18 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         &self.inner.disk
     }
 
-    /// Begins to write pages.
+    /// Starts a write batch.
     pub fn batch(&self) -> Batch<D, R> {
         Batch::new(self.clone())
     }
 
-    /// Keeps every page below the roots that are taken from now on, until the pin is dropped.
+    /// Pins every page under any root taken from now on, until the pin is dropped.
     pub fn pin(&self) -> Pin<D, R> {
         let sequence = self.inner.space.borrow_mut().extents.pin();
         Pin { inner: Rc::clone(&self.inner), sequence }
     }
 
-    /// Resolves when nothing is under way in the background: no growth, and no flip whose caller left. Batches and
-    /// reads are up to their callers.
+    /// Waits for background file growth and detached commits. Batches and reads are their callers' responsibility.
     pub async fn close(&self) {
         self.inner.end_of_flip().await;
         let growing = self.inner.space.borrow().growing.clone();
@@ -190,12 +188,12 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         }
     }
 
-    /// The last durable flip.
+    /// The last durable checkpoint.
     pub fn durable(&self) -> u64 {
         self.inner.space.borrow().extents.durable()
     }
 
-    /// How the file is used.
+    /// Space usage.
     pub fn used(&self) -> SpaceUsed {
         self.inner.space.borrow().extents.used()
     }
@@ -205,22 +203,22 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         self.inner.config.step_bytes / BLOCK_BYTES as u64
     }
 
-    /// Blocks of the inventory of the last flip begun; they count as used.
+    /// Manifest blocks of the last commit started; counted as used.
     pub fn inventory_blocks(&self) -> u64 {
         self.inner.space.borrow().inventory.iter().map(|piece| u64::from(piece.blocks)).sum()
     }
 
-    /// What the cache has done.
+    /// Cache statistics.
     pub fn cache_counts(&self) -> CacheCounts {
         self.inner.cache.counts()
     }
 
-    /// What was written.
+    /// Write statistics.
     pub fn write_counts(&self) -> WriteCounts {
         self.inner.counts.get()
     }
 
-    /// Why nothing more is written, if a write has failed.
+    /// The error that made the file read-only, if any.
     pub fn failed(&self) -> Option<SpaceError> {
         self.inner.space.borrow().failed.clone().map(SpaceError::Failed)
     }
@@ -233,7 +231,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         self.counts.set(counts);
     }
 
-    /// Notes that the device failed a write, so that nothing more is written. Returns the error for the caller.
+    /// Makes the file read-only after a failed write. Returns the error for the caller.
     pub(super) fn fail(&self, error: DiskError) -> SpaceError {
         let mut space = self.space.borrow_mut();
         SpaceError::Failed(space.failed.get_or_insert(error).clone())
@@ -269,8 +267,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         syncing.done().await
     }
 
-    /// Finds room for `blocks`, growing the file if there is none. `take` is called with the blocks at once, so that
-    /// the caller can use them before anything else is awaited.
+    /// Allocates `blocks`, growing the file if needed. Calls `take` with them immediately, before any further await.
     pub(super) async fn allocate(
         self: &Rc<Self>,
         blocks: u32,
@@ -309,7 +306,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
     }
 
-    /// The growth under way, or a new one by enough steps to hold `blocks`.
+    /// Joins the growth in progress, or starts one large enough for `blocks`.
     fn grow(self: &Rc<Self>, blocks: u64) -> Detached<Result<(), SpaceError>> {
         if let Some(growing) = &self.space.borrow().growing {
             return growing.clone();
@@ -326,7 +323,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         growing
     }
 
-    /// The error for a caller when there is no room.
+    /// The out-of-space error.
     pub(super) fn full(&self) -> SpaceError {
         let space = self.space.borrow();
         let used = space.extents.blocks_total() - space.extents.used().free_blocks;
@@ -353,14 +350,14 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 }
 
-/// Keeps pages: those of the flip that was the last durable one when the pin was taken, and of all later ones.
+/// Pins the pages of the last durable checkpoint at its creation, and of all later ones.
 pub struct Pin<D: Disk, R: Runtime> {
     inner: Rc<Inner<D, R>>,
     sequence: u64,
 }
 
 impl<D: Disk, R: Runtime> Pin<D, R> {
-    /// The flip that was the last durable one.
+    /// The pinned checkpoint's sequence.
     pub fn sequence(&self) -> u64 {
         self.sequence
     }

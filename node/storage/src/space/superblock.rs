@@ -1,5 +1,4 @@
-//! The superblock, from which everything in the page file is reached. This module has the format of one
-//! copy, and does not know where the copies are.
+//! The superblock: the root of the page file. This module defines the format of one copy, not where copies are stored.
 //!
 //! ```text
 //! offset  bytes  field
@@ -23,8 +22,8 @@
 //!                 16  8  checksum     xxh3-64 of the piece's blocks
 //! ```
 //!
-//! All integers are little-endian. A copy is one block of 4096 bytes; the four copies of a flip are
-//! equal to the last bit. A later version may change everything but magic, version and checksum.
+//! All integers are little-endian. A copy is one 4096-byte block; a checkpoint's four copies are identical. A later
+//! version may change everything but magic, version and checksum.
 
 use super::{
     Extent, HEAD_BLOCKS, PageReference,
@@ -38,7 +37,7 @@ use xxhash_rust::xxh3::xxh3_128;
 pub const SUPERBLOCK_MAGIC: u32 = 0x454B_5342;
 /// The version that this program writes and reads.
 pub const SUPERBLOCK_VERSION: u16 = 1;
-/// Maximum number of pieces of an inventory.
+/// Maximum number of manifest pieces.
 pub const PIECES_MAX: usize = 160;
 
 const CHECKSUM_AT: usize = 80;
@@ -56,29 +55,29 @@ pub struct Superblock {
     pub node: NodeId,
     /// The shard.
     pub shard: u32,
-    /// Number of the flip.
+    /// The checkpoint sequence.
     pub sequence: u64,
     /// Length of the page file in blocks.
     pub blocks_total: u64,
-    /// Bytes of the inventory.
+    /// Manifest size in bytes.
     pub inventory_bytes: u64,
-    /// Where the inventory is; empty only before the first flip.
+    /// The manifest's pieces; empty only before the first checkpoint.
     pub pieces: Vec<PageReference>,
 }
 
-/// Why bytes are not a copy of a superblock of this version.
+/// Why a superblock copy is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SuperblockFault {
-    /// They do not begin like one.
+    /// The magic number is missing.
     Absent,
-    /// They begin like one, but the checksum is wrong.
+    /// The checksum is wrong.
     Broken {
         /// The checksum in the copy.
         expected: u128,
         /// The checksum of its bytes.
         found: u128,
     },
-    /// They are a whole copy, but in a format that this program does not know.
+    /// The copy is intact but has an unsupported format.
     Unsupported {
         /// Which field.
         what: &'static str,
@@ -118,7 +117,7 @@ impl Superblock {
         put(copy, CHECKSUM_AT, checksum.to_le_bytes());
     }
 
-    /// Checks that `copy` is a whole superblock of this version and reads it.
+    /// Verifies and decodes a superblock copy.
     pub fn decode(copy: &[u8]) -> Result<Superblock, SuperblockFault> {
         assert_eq!(copy.len(), BLOCK_BYTES, "a copy is one block");
         if copy[..4] != SUPERBLOCK_MAGIC.to_le_bytes() {

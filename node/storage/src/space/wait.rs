@@ -1,8 +1,7 @@
-//! Background work that continues even if nobody waits for it any more. Any number of tasks can wait for
-//! it.
+//! Detached tasks, which survive cancellation and can have any number of waiters.
 //!
-//! Reads and writes of a device must be completed even if their caller was cancelled: while an older write
-//! is under way, its blocks may not be reused, and no flip may begin.
+//! Device IO must complete even if its caller is cancelled: while a write is in flight, its blocks cannot be reused and
+//! no checkpoint commit may start.
 
 use evenkeel_host::Runtime;
 use std::{
@@ -18,7 +17,7 @@ struct State<T> {
     wakers: Vec<Waker>,
 }
 
-/// A task that runs by itself, or a part of one. A clone waits for the same result.
+/// The shared result of a detached task, or of a step of one.
 #[derive(Debug)]
 pub(crate) struct Detached<T> {
     state: Rc<RefCell<State<T>>>,
@@ -30,7 +29,7 @@ impl<T> Clone for Detached<T> {
     }
 }
 
-/// Runs `work` to its end, whether or not anybody waits.
+/// Runs `work` to completion, with or without waiters.
 pub(crate) fn detach<R: Runtime, T: 'static>(
     runtime: &R,
     work: impl Future<Output = T> + 'static,
@@ -42,12 +41,12 @@ pub(crate) fn detach<R: Runtime, T: 'static>(
 }
 
 impl<T> Detached<T> {
-    /// A result that some task will [give](Self::end).
+    /// A pending result, to be set with `end`.
     pub(super) fn awaited() -> Self {
         Detached { state: Rc::new(RefCell::new(State { value: None, wakers: Vec::new() })) }
     }
 
-    /// Gives the result to all who wait for it.
+    /// Sets the result and wakes all waiters.
     pub(super) fn end(&self, value: T) {
         let wakers = {
             let mut state = self.state.borrow_mut();

@@ -1,4 +1,4 @@
-//! One generation of a table: a sorted map that tracks its memory and its effect on the layers below.
+//! One memtable generation: a sorted map that tracks its memory and its effect on item counts.
 
 use super::{
     key::{HeldKey, Keyed, Probe},
@@ -14,7 +14,7 @@ use evenkeel_model::{
 };
 use std::{collections::BTreeMap, ops::Bound, rc::Rc};
 
-/// The entry of a key: its image, or `None` as the mark of a deletion.
+/// A key's image, or `None` for a tombstone.
 pub(crate) type Held = Option<Rc<[u8]>>;
 
 /// A change to the counts of the layers below, in items and bytes of items.
@@ -43,7 +43,7 @@ impl Counts {
         let count = |image: &Rc<[u8]>| (i64::from(!is_aside(image)), stored_item_bytes(image).cast_signed());
         let (items_before, bytes_before) = match known {
             Some(Some(before)) => count(before),
-            // A deletion of a key that is not in the table is assumed to remove an item of the tree.
+            // Deleting a key that is not in the memtable is assumed to remove a tree item.
             None if has_tree && image.is_none() => (i64::from(is_item(key)), 0),
             Some(None) | None => (0, 0),
         };
@@ -82,7 +82,7 @@ impl Generation {
         Some((key, image))
     }
 
-    /// Frees an entry with each step.
+    /// Frees one entry per iteration.
     pub(super) fn free(self) -> impl Iterator<Item = ()> {
         self.items.into_iter().map(drop)
     }
@@ -108,7 +108,7 @@ impl Generation {
         self.count(other.change);
     }
 
-    /// The counts of this generation over those of the layers below; after each split, half of it counts.
+    /// Adds this generation's delta to the counts below it, halved for each split.
     pub(super) fn counts_over(&self, below: Counts, splits: u32) -> Counts {
         let part = |change: i64| change >> splits.min(i64::BITS - 1);
         Counts {
@@ -126,7 +126,7 @@ impl Generation {
     }
 }
 
-/// Memory that a table takes for the entry of a key.
+/// Memory used by one memtable entry.
 pub(crate) fn held_bytes(key: &[u8], image: Option<&[u8]>) -> u64 {
     shared_bytes(key) + image_bytes(image) + TABLE_ITEM_OVERHEAD_BYTES
 }

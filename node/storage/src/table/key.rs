@@ -1,6 +1,4 @@
-//! Keys of a table's map, each with its first bytes stored beside it.
-//!
-//! If the map held only pointers to keys, every comparison would have to follow one.
+//! Memtable keys with an inline prefix, so that most comparisons avoid a pointer dereference.
 
 use crate::heads::head_of;
 use std::{borrow::Borrow, cmp::Ordering, rc::Rc};

@@ -1,4 +1,4 @@
-//! Reads the generations of a table as one, in key order. The newest entry of each key counts.
+//! A merging iterator over memtable generations, in key order. The newest entry per key wins.
 
 use super::{generation::Held, key::HeldKey};
 use std::{collections::btree_map, rc::Rc};

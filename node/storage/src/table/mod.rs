@@ -1,19 +1,16 @@
-//! The in-memory table of one partition: the changes applied since the last merge into its tree, in key
-//! order.
+//! A partition's memtable: the changes applied since its last flush, in key order.
 //!
-//! It consists of generations: one *active* generation takes the changes, above at most a few *frozen* ones
-//! that never change. A newer generation hides an older one, and all hide the tree. A deletion is kept as a
-//! mark while there is something below that it may hide.
+//! One *active* generation takes writes, above a few immutable *frozen* ones. Newer generations shadow older ones, and
+//! all shadow the tree. A delete leaves a tombstone if any lower layer may hold the key.
 //!
-//! Pinning freezes the active generation and shares the frozen ones, so a pinned state costs nothing until
-//! items change. A merge reads pinned generations and removes them from the bottom when the tree has them.
-//! If nobody else holds a frozen generation any more, the active one is folded into it, a few items with
-//! each change applied, until they are one again. So the cost is never due all at once.
+//! Pinning freezes the active generation and shares the frozen ones, so a snapshot is free until items change. A flush
+//! reads the pinned generations and removes them once they are in the tree. When a frozen generation is no longer
+//! shared, the active one is folded into it, a few items per write, to amortise the cost.
 //!
-//! A split leaves two tables that share all generations, each clipped to its keys. Each of them counts for
-//! half of what they share.
+//! A split yields two memtables that share all generations, each clipped to its key range and charged half of the
+//! shared memory.
 //!
-//! The table knows nothing of slots, of the log, of budgets or of what the tree holds.
+//! The memtable is unaware of slots, the WAL, budgets and the tree's contents.
 
 mod generation;
 mod key;
@@ -31,40 +28,39 @@ use std::rc::Rc;
 
 /// Items folded with each applied change. More than one, so that folding ends.
 const FOLDED_PER_CHANGE: usize = 4;
-/// Number of times that many items are folded by a pin that would otherwise be refused.
+/// Fold steps performed by a pin that would otherwise be rejected.
 const FOLDS_PER_PIN: usize = 1024;
 
-/// A table.
+/// A memtable.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     active: Generation,
-    /// Oldest first. Without a tree below, the oldest holds no marks of deletions.
+    /// Oldest first. Without a tree, the oldest has no tombstones.
     frozen: Vec<Layer>,
     /// Whether there is a tree below.
     has_tree: bool,
     /// How many splits the tree has gone through.
     tree_splits: u32,
-    /// What frozen generations and the tree hold outside of this belongs to others.
+    /// Keys outside this range in the frozen generations and the tree belong to other partitions.
     clip: Clip,
     skips: Skips,
 }
 
-/// A generation that takes no more changes.
+/// A frozen generation.
 #[derive(Clone, Debug)]
 struct Layer {
     generation: Rc<Generation>,
-    /// How many splits it has gone through. Other tables hold it too then, and nothing may be folded into it.
+    /// Number of splits it has been through. If nonzero it is shared, and nothing may be folded into it.
     splits: u32,
 }
 
-/// What is left for a table of a total over something that has gone through splits: half of it after each.
+/// One memtable's share of a total: halved for each split.
 fn part(total: u64, splits: u32) -> u64 {
     total >> splits.min(u64::BITS - 1)
 }
 
 impl Table {
-    /// The entry of `key` in the newest generation that has one. `None` if there is none, and the tree
-    /// decides.
+    /// The newest entry for `key`. `None` means that the tree must be consulted.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Held> {
         self.newest_first().find_map(|generation| generation.get(key))
     }
@@ -78,7 +74,7 @@ impl Table {
         self.active.get(key).map_or(0, |held| held_bytes(key, held.as_deref()))
     }
 
-    /// Whether a deletion leaves a mark.
+    /// Whether a delete leaves a tombstone.
     pub(crate) fn keeps_marks(&self) -> bool {
         self.has_tree || !self.frozen.is_empty()
     }
@@ -97,12 +93,12 @@ impl Table {
         self.fold();
     }
 
-    /// The keys that belong to this table.
+    /// This memtable's key range.
     pub(crate) fn clip(&self) -> &Clip {
         &self.clip
     }
 
-    /// The entries in a range, in order or in reverse order, marks of deletions included. The range must be inside the
+    /// The entries in a range, forwards or backwards, including tombstones. The range must be within the
     /// [clip](Self::clip).
     pub(crate) fn range<'a>(
         &'a self,
@@ -113,9 +109,8 @@ impl Table {
         Merge::new(self.newest_first().filter_map(|generation| generation.slice(lower, upper)), reverse)
     }
 
-    /// Pins the present state, in which everything up to `slot` is applied. If there are too many frozen
-    /// generations, each call folds a part of what may be folded. Repeated calls succeed in the end, even
-    /// if nothing is written.
+    /// Takes a snapshot of the state applied up to `slot`. With too many frozen generations, each call does some
+    /// folding, so retries eventually succeed even without writes.
     pub(crate) fn pin(&mut self, slot: Slot) -> Result<Pinned, TooManyFrozen> {
         for _ in 0..FOLDS_PER_PIN {
             if self.own_frozen() < FROZEN_GENERATIONS_MAX {
@@ -133,7 +128,7 @@ impl Table {
         Ok(Pinned { generations, slot, clip: self.clip.clone() })
     }
 
-    /// Number of frozen generations that no other table holds.
+    /// Number of frozen generations not shared with another memtable.
     fn own_frozen(&self) -> usize {
         self.frozen.iter().filter(|layer| layer.splits == 0).count()
     }
@@ -143,7 +138,7 @@ impl Table {
         self.frozen.push(Layer { generation, splits: 0 });
     }
 
-    /// The tables of the two halves of a partition that is split at `key`. They share what there is now, and the tree.
+    /// Splits at `key` into two memtables that share the current generations and the tree.
     pub(crate) fn split(mut self, key: &[u8]) -> [Table; 2] {
         if !self.active.is_empty() {
             self.freeze();
@@ -159,14 +154,14 @@ impl Table {
         })
     }
 
-    /// Whether the generations of `pinned` are at the bottom of the table.
+    /// Whether the generations of `pinned` are this memtable's oldest.
     pub(crate) fn holds(&self, pinned: &Pinned) -> bool {
         let same = |(ours, theirs): (&Layer, &Rc<Generation>)| Rc::ptr_eq(&ours.generation, theirs);
         let count = pinned.generations.len();
         count <= self.frozen.len() && self.frozen.iter().zip(&pinned.generations).all(same)
     }
 
-    /// The part of an earlier pinned state that is not in the tree yet.
+    /// The unflushed part of an earlier snapshot.
     pub(crate) fn unmerged(&self, mut pinned: Pinned) -> Pinned {
         let is_ours =
             |theirs: &Rc<Generation>| self.frozen.iter().any(|ours| Rc::ptr_eq(&ours.generation, theirs));
@@ -174,7 +169,7 @@ impl Table {
         pinned
     }
 
-    /// Lets go of the generations of `pinned`, which a merge has put into the tree. `pinned` still holds their memory.
+    /// Removes the flushed generations of `pinned`, which still holds their memory.
     pub(crate) fn merged(&mut self, pinned: &Pinned) {
         assert!(self.holds(pinned), "what was merged is the bottom of the table");
         self.frozen.drain(..pinned.generations.len());
@@ -192,18 +187,18 @@ impl Table {
         self.skips.justify_flush(self.len())
     }
 
-    /// Notes that there is a tree below from now on.
+    /// Records that there is now a tree below.
     pub(crate) fn put_over_tree(&mut self) {
         self.has_tree = true;
     }
 
-    /// Notes that no other table shares anything with this one any more.
+    /// Records that nothing is shared with another memtable any more.
     pub(crate) fn stand_alone(&mut self) {
         assert_eq!(self.own_frozen(), self.frozen.len(), "what was shared has been merged");
         (self.tree_splits, self.clip) = (0, Clip::default());
     }
 
-    /// Number of items and marks of deletions.
+    /// Number of items and tombstones.
     pub(crate) fn len(&self) -> u64 {
         self.total(|generation| generation.len() as u64)
     }
@@ -218,15 +213,15 @@ impl Table {
         of(&self.active) + frozen.sum::<u64>()
     }
 
-    /// The counts of table and tree together: an estimate while a key may or may not be in the tree, or in the part of
-    /// it that belongs to this table.
+    /// Combined counts of memtable and tree. An estimate while it is unknown whether a key is in the tree, or the tree
+    /// is shared.
     pub(crate) fn counts_over(&self, tree: Counts) -> Counts {
         let (items, bytes) = (part(tree.items, self.tree_splits), part(tree.bytes, self.tree_splits));
         let over = |counts, layer: &Layer| layer.generation.counts_over(counts, layer.splits);
         self.active.counts_over(self.frozen.iter().fold(Counts { items, bytes }, over), 0)
     }
 
-    /// Moves a few items into the newest frozen generation, if nobody else holds it.
+    /// Moves a few items into the newest frozen generation, unless it is shared.
     fn fold(&mut self) {
         let bottom = self.frozen.len() == 1 && !self.has_tree;
         let own = self.frozen.last_mut().filter(|layer| layer.splits == 0);
@@ -246,7 +241,7 @@ impl Table {
     }
 }
 
-/// A state of a table that later changes do not touch.
+/// An immutable memtable snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct Pinned {
     generations: Vec<Rc<Generation>>,
@@ -275,12 +270,12 @@ impl Pinned {
         self.generations.is_empty()
     }
 
-    /// Frees the memory that nobody else holds, an entry with each step. For a large state that takes long.
+    /// Frees unshared memory, one entry per iteration, since a large snapshot takes long.
     pub(crate) fn free(self) -> impl Iterator<Item = ()> {
         self.generations.into_iter().filter_map(Rc::into_inner).flat_map(Generation::free)
     }
 
-    /// The entries in a range in key order, marks of deletions included, and without those that belong to others.
+    /// The entries in a range in key order, including tombstones, clipped to this partition.
     pub(crate) fn range<'a>(
         &'a self,
         lower: &'a [u8],

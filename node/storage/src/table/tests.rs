@@ -1,4 +1,4 @@
-//! The table against an ordered map, with pins and folding in between.
+//! Checks the memtable against an ordered map, with interleaved pins and folding.
 
 use super::*;
 use proptest::prelude::*;
@@ -103,7 +103,7 @@ fn the_halves_of_a_split_share_what_there_was_and_change_apart() {
     assert!(left.bytes() + right.bytes() <= bytes_before + held_bytes(b"010", None));
     assert_eq!((left.len(), left.counts_over(Counts::default()).items), (50, 49));
     drop(early);
-    // However much is changed, nothing is folded into what the other half sees.
+    // Writes are never folded into generations that the sibling can see.
     for index in 0..100 {
         let half = if index < 50 { &mut left } else { &mut right };
         put(half, &format!("{index:03}"), "new");
@@ -113,7 +113,7 @@ fn the_halves_of_a_split_share_what_there_was_and_change_apart() {
     };
     let pinned = [left.pin(Slot(150)).unwrap(), right.pin(Slot(150)).unwrap()];
     assert_eq!(pinned.each_ref().map(pinned_items), [new(0..50), new(50..100)]);
-    // Each half goes on alone once a merge has taken in what they shared.
+    // Each child is independent once the shared generations are flushed.
     left.merged(&pinned[0]);
     left.stand_alone();
     assert_eq!((left.len(), left.clip().clone()), (0, Clip::default()));
@@ -143,7 +143,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The entries of the table, over the part of a tree in the same range.
+/// Overlays memtable entries on the same range of a tree.
 fn over<'a>(
     tree: &Model,
     held: impl Iterator<Item = (&'a Rc<[u8]>, &'a Held)>,

@@ -1,28 +1,27 @@
-//! Reads leaves before they are needed. If they were read one after the other, each would take the device's latency.
+//! Leaf read-ahead, which avoids paying the device latency for each leaf.
 //!
-//! Whoever goes through a tree announces the leaves that it will need, in order. Others may be needed between them.
+//! A traversal announces the leaves it will need, in order. It may read others in between.
 
 use super::{LeafPage, TreeError, TreePage, leaf_page};
 use crate::space::{Begun, PageReference, Pages, Pin};
 use evenkeel_host::{BURST_BYTES, Disk, Runtime};
 use std::collections::VecDeque;
 
-/// Leaves are read ahead up to this size, together. The log shares the device, so this is no more than is written
-/// at once.
+/// Size of the read-ahead window. Limited to one write burst, since the WAL shares the device.
 const AHEAD_BYTES: usize = BURST_BYTES;
 
-/// Leaves that will be needed, and those of them that are being read.
+/// The read-ahead queue: announced leaves and in-flight reads.
 pub(crate) struct Ahead<D: Disk, R: Runtime> {
     pages: Pages<D, R>,
-    /// Keeps the leaves in place.
+    /// Pins the leaves.
     pin: Pin<D, R>,
     wanted: VecDeque<PageReference>,
     wanted_bytes: usize,
-    /// Where the range goes on behind the leaves that were announced.
+    /// The rest of the range after the announced leaves.
     pub(super) beyond: Option<Beyond>,
     begun: VecDeque<(PageReference, Begun<D::Buffer>)>,
     begun_bytes: usize,
-    /// Whether each leaf is needed once. That such a leaf is found in memory is no reason to keep it there.
+    /// Whether each leaf is needed only once, so cache hits should not count as uses.
     pub(crate) passes_through: bool,
 }
 
@@ -30,14 +29,14 @@ pub(crate) struct Ahead<D: Disk, R: Runtime> {
 pub(super) struct Beyond {
     /// The key at which the rest begins, in the direction of the reader.
     pub(super) from: Vec<u8>,
-    /// Most items of it that the reader will use.
+    /// Maximum items that the reader will use.
     pub(super) items: u64,
-    /// Most bytes that they may have.
+    /// Their maximum size in bytes.
     pub(super) bytes: u64,
 }
 
 impl<D: Disk, R: Runtime> Ahead<D, R> {
-    /// Nothing is announced yet. `pin` must keep the tree whose leaves will be.
+    /// Creates an empty queue. `pin` must cover the tree to be read.
     pub(crate) fn new(pages: Pages<D, R>, pin: Pin<D, R>) -> Self {
         let (wanted, begun) = Default::default();
         Ahead {
@@ -70,8 +69,7 @@ impl<D: Disk, R: Runtime> Ahead<D, R> {
         }
     }
 
-    /// Where the range goes on, if it is time to announce the leaves there. Until they are known, all others are being
-    /// read.
+    /// The rest of the range, once its leaves should be announced. The queued leaves are read meanwhile.
     pub(super) fn take_beyond(&mut self) -> Option<Beyond> {
         if self.wanted_bytes + self.begun_bytes > AHEAD_BYTES / 2 {
             return None;
@@ -85,7 +83,7 @@ impl<D: Disk, R: Runtime> Ahead<D, R> {
     pub(super) async fn leaf(&mut self, reference: PageReference) -> Result<LeafPage<D>, TreeError> {
         let is_first = self.begun.is_empty();
         if self.begin_more() && !is_first {
-            // With everything in memory, nobody else would run before the end of a long range.
+            // Yield, or a long, fully cached range would starve other tasks.
             self.pages.disk().give_way().await;
         }
         let Some((_, begun)) = self.begun.pop_front_if(|(first, _)| *first == reference) else {
@@ -95,7 +93,7 @@ impl<D: Disk, R: Runtime> Ahead<D, R> {
         Ok(LeafPage(TreePage { reference, page: begun.page().await? }))
     }
 
-    /// Begins to read more if half of what was begun is used; returns whether it did.
+    /// Starts more reads once half the window is consumed; returns whether it did.
     fn begin_more(&mut self) -> bool {
         if self.wanted.is_empty() || self.begun_bytes > AHEAD_BYTES / 2 {
             return false;

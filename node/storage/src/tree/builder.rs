@@ -1,13 +1,12 @@
-//! Builds a tree from left to right. It takes items and whole subtrees in key order and writes pages.
+//! Builds a tree from left to right out of items and whole subtrees in key order.
 //!
-//! Each level gathers up to twice the content of a page and writes full pages. When it must close, it
-//! halves what it has, unless a larger leaf [takes less room](is_halved). So pages are at least half full,
-//! except for one at the end of what was gathered. If that page would be less than a
-//! [quarter](UNDERFULL_PART) full, the next subtree is [not taken as a whole](Builder::can_take): its first
-//! page is joined with what is left over.
+//! Each level buffers up to two pages of entries and writes full pages. On closing it splits the remainder in half,
+//! unless one larger leaf [takes less room](is_halved). Pages are thus at least half full, except the last of a run. If
+//! that would be less than a [quarter](UNDERFULL_PART) full, the next subtree is [not taken as a
+//! whole](Builder::can_take): its first page is merged with the remainder.
 //!
-//! A separator can be nearly as long as an inner page. Pages then grow, so that the [fan-out](FANOUT_MIN) holds and the
-//! height stays logarithmic.
+//! A separator can be nearly as long as an inner page. Pages then grow to preserve the [fan-out](FANOUT_MIN) and a
+//! logarithmic height.
 
 use super::{
     Limits,
@@ -23,9 +22,9 @@ use evenkeel_model::{
     limits::ENCODED_KEY_BYTES_MAX,
 };
 
-/// A page filled to less than its size divided by this is joined with the next one.
+/// A page less than 1/N full is merged with the next.
 const UNDERFULL_PART: usize = 4;
-/// For each byte of gathered items that is moved, at least so many have been written.
+/// Minimum bytes written per byte moved when compacting the buffer.
 const PASSED_TO_MOVED: usize = 8;
 /// A full inner page has at least this many children, however long their separators are.
 const FANOUT_MIN: usize = 8;
@@ -56,7 +55,7 @@ impl Subtree {
         Subtree { child, level: root.height as usize, lower: Vec::new(), upper: None }
     }
 
-    /// Whether the range of this subtree ends behind `key`.
+    /// Whether this subtree's range ends after `key`.
     pub(super) fn ends_behind(&self, key: &[u8]) -> bool {
         self.upper.as_deref().is_none_or(|upper| key < upper)
     }
@@ -86,7 +85,7 @@ impl Subtree {
     }
 }
 
-/// What limits the next page on its left.
+/// The left boundary of the next page.
 enum Left {
     Nothing,
     /// The greatest key so far.
@@ -155,8 +154,8 @@ impl Items {
         })
     }
 
-    /// Forgets the first items. The others move to the front only when that is little work beside what has passed: some
-    /// processors take ten times as long to move bytes by about a page as to copy them.
+    /// Drops the first items. Compacts the buffer only when that is cheap relative to the bytes written: on some CPUs,
+    /// moving bytes by about a page is ten times slower than copying.
     fn drop_first(&mut self, count: usize) {
         for (_, key_bytes, image_bytes) in self.places.drain(..count) {
             self.cost -= item_cost(key_bytes, image_bytes);
@@ -169,13 +168,13 @@ impl Items {
     }
 }
 
-/// What a page of this size has room for. With more it would take another block.
+/// Usable bytes in a page of this size.
 fn room(page_bytes: usize) -> usize {
     page_bytes - PAGE_HEADER_BYTES
 }
 
-/// Whether the items at the end of what was gathered, which cost this much together, are spread over two leaves. One
-/// leaf may be half as large again if that saves a block.
+/// Whether the remaining buffered items, of total `cost`, are split over two leaves. One leaf may be 50% oversize if
+/// that saves a block.
 fn is_halved(cost: usize, leaf_bytes: usize) -> bool {
     let blocks = |cost: usize| (PAGE_HEADER_BYTES + cost).div_ceil(BLOCK_BYTES);
     let is_one_better = cost <= room(leaf_bytes + leaf_bytes / 2) && blocks(cost) < 2 * blocks(cost / 2);
@@ -186,8 +185,8 @@ fn item_cost(key_bytes: usize, image_bytes: usize) -> usize {
     ITEM_OVERHEAD_BYTES + key_bytes + image_bytes
 }
 
-/// The contribution of one item to the sums of the pages above. Its hash covers key and stored image, which
-/// are the same on all members of a group. What stands beside items is none, but is hashed too.
+/// An item's contribution to the subtree sums. Its hash covers key and stored image, which are identical on all
+/// replicas. System rows are hashed but not counted as items.
 pub(super) fn sums_of(key: &[u8], image: &[u8]) -> Sums {
     let hash = super::item_hash(key, image);
     Sums { items: u64::from(!is_aside(image)), bytes: stored_item_bytes(image), hash }
@@ -229,7 +228,7 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         self.batch
     }
 
-    /// Adds an item behind everything added before.
+    /// Appends an item.
     pub(super) async fn add(&mut self, key: &[u8], image: &[u8]) -> Result<(), SpaceError> {
         self.leaf.push(key, image);
         while self.leaf.cost >= 2 * self.limits.leaf_bytes && self.leaf.places.len() > 1 {
@@ -254,7 +253,7 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         })
     }
 
-    /// Adds an unchanged subtree behind everything added before.
+    /// Appends an unchanged subtree.
     pub(super) async fn take(&mut self, subtree: Subtree) -> Result<(), SpaceError> {
         for level in 0..=subtree.level {
             self.close(level).await?;

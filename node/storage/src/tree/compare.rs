@@ -1,12 +1,10 @@
-//! Compares two trees by their sums. It finds the ranges of keys in which their content differs, without reading the
-//! parts that are equal.
+//! Finds the key ranges in which two trees differ, using subtree sums to skip equal parts.
 //!
-//! Sums do not depend on how items are divided into pages, and one path down a tree gives the sum of everything before
-//! a key. The pages of one tree, the *guide*, are searched by halves. The content of the other tree between the same
-//! two keys is the difference of two such sums; if it equals that of the guide, nothing more is read there. Each
-//! difference costs as many paths as it takes to halve the guide down to a leaf. Equal trees cost no read.
+//! Sums are independent of page boundaries, and one root-to-leaf path gives the prefix sum at a key. One tree, the
+//! *guide*, is bisected. The other tree's sum over the same range is the difference of two prefix sums; if they match,
+//! the range is skipped. Each difference costs one path per bisection step. Equal trees need no reads.
 //!
-//! This module does not know where the pages are: the two trees may be on two nodes.
+//! The trees may be on different nodes.
 
 use super::{
     TreeError,
@@ -110,7 +108,7 @@ async fn guided<A: PageSource, B: PageSource>(
     Ok(found)
 }
 
-/// Adds a range behind the others. It is joined with the last one if nothing is between them.
+/// Appends a range, coalescing it with the previous one if adjacent.
 fn add(found: &mut Vec<KeyRange>, range: KeyRange) {
     match found.last_mut() {
         Some(last) if last.upper.as_ref() == Some(&range.lower) => last.upper = range.upper,

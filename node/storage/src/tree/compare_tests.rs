@@ -40,7 +40,7 @@ fn holds(range: &KeyRange, key: &[u8]) -> bool {
     key >= &range.lower[..] && range.upper.as_deref().is_none_or(|upper| key < upper)
 }
 
-/// A tree with the same content as another, merged in another order into pages of another size.
+/// A tree with the same items, flushed in a different order with a different page size.
 fn twin(of: &World, seed: u64) -> World {
     let mut twin = World::on(of.runtime.clone(), seed + 1000);
     twin.place.limits = Limits { leaf_bytes: 8192, inner_bytes: 4096 };

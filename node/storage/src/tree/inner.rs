@@ -27,7 +27,7 @@ use crate::{
 
 /// Bytes of a child reference.
 pub const CHILD_BYTES: usize = 56;
-/// Bytes that a child takes in an inner page beside its separator.
+/// Overhead per child in an inner page, excluding its separator.
 pub const CHILD_OVERHEAD_BYTES: usize = OFFSET_BYTES + KEY_LENGTH_BYTES + CHILD_BYTES;
 
 /// Sums over the items below a page, or in a leaf.

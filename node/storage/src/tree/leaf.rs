@@ -15,7 +15,7 @@ use crate::{
     space::{DecodeFault, PageKind},
 };
 
-/// Bytes that an item takes in a leaf beside its key and image.
+/// Overhead per item in a leaf, excluding key and image.
 pub const ITEM_OVERHEAD_BYTES: usize = OFFSET_BYTES + KEY_LENGTH_BYTES;
 
 /// A leaf.

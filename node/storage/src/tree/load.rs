@@ -1,4 +1,4 @@
-//! Builds a tree bottom-up from items that come in order, without a table above it.
+//! Builds a tree bottom-up from sorted items, without a memtable.
 
 use super::{Place, builder::Builder};
 use crate::{
@@ -12,7 +12,7 @@ use std::rc::Rc;
 /// A tree was not loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LoadFault {
-    /// A key does not follow the one before it.
+    /// Keys are not in ascending order.
     OutOfOrder(Rc<[u8]>),
     Space(SpaceError),
 }

@@ -1,4 +1,4 @@
-//! Merges the content of a table into a tree: changed parts are written anew, the rest stays where it is.
+//! Flushes a memtable into a tree, rewriting only the changed pages.
 
 use super::{
     Place, TreeError,
@@ -15,7 +15,7 @@ use crate::{
 use evenkeel_host::{Disk, Runtime};
 use std::{cmp::Ordering, iter::from_fn, rc::Rc};
 
-/// Any number of changes may fall into one leaf, as in a queue. The merge may yield after this many.
+/// Any number of changes may fall into one leaf, as in a queue. The flush may yield after this many.
 const CHANGES_PER_PACE_CHECK: usize = 128;
 
 /// Applies `changes` to the tree at `root` and returns the new tree; `None` if nothing is left. Pages that
@@ -36,7 +36,7 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
     };
     let mut rest = vec![Subtree::of_root(&root)];
     let mut ahead = Ahead::new(pages.clone(), pages.pin());
-    // Subtrees come in key order, so one way through the changes is enough.
+    // Subtrees come in key order, so one pass over the changes is enough.
     let mut held = changes.range(&[], None).peekable();
     while let Some(subtree) = rest.pop() {
         let is_changed = held.peek().is_some_and(|(key, _)| subtree.ends_behind(key));

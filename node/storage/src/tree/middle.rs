@@ -1,5 +1,5 @@
-//! Finds the key that halves the bytes of a tree, by the sums in its inner pages. It reads one path down for the middle,
-//! and one for each end that is not that of the tree. The bytes between two keys are found in the same way.
+//! Finds the key that halves a tree's size, using the sums in inner pages. Reads one path for the midpoint and one for
+//! each clipped end. Range sizes are computed the same way.
 
 use super::{
     TreeError,
@@ -57,7 +57,7 @@ pub(crate) async fn middle<D: Disk, R: Runtime>(
         let (prefix, rest, image) = view.item(index);
         ([prefix, rest].concat(), stored_item_bytes(image))
     });
-    // The nearest of all places between two items, the one behind the leaf included.
+    // The nearest item boundary, including the leaf's end.
     let places = items.chain(at.upper.map(|upper| (upper, 0))).map(|(key, bytes)| {
         let place = before;
         before += bytes;

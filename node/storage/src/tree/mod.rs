@@ -1,16 +1,15 @@
-//! The tree of a partition: an immutable B+tree on pages of its shard's page file.
+//! A partition's tree: an immutable B+tree in the shard's page file.
 //!
-//! - [`page`] is the common format of its pages, [`leaf`] and [`inner`] are their two kinds.
-//! - `merge` makes a new tree from an old one and the changes of a table, copying only what changes;
-//!   `builder` puts pages together, `load` makes a tree from a stream, and `split` cuts one in pieces.
-//! - `read` finds keys and ranges, and `ahead` reads leaves before they are needed; [`verify`] checks every
-//!   page; [`compare`] finds where two trees differ, and `middle` where a tree is to be halved.
+//! - [`page`] is the common page format; [`leaf`] and [`inner`] are the two kinds.
+//! - `merge` flushes a memtable, copying only changed pages; `builder` assembles pages, `load` builds a tree from a
+//!   stream, and `split` splits one.
+//! - `read` looks up keys and ranges, `ahead` prefetches leaves, [`verify`] checks every page, [`compare`] diffs two
+//!   trees, and `middle` finds the split key.
 //!
-//! A tree is identified by its root reference, and each page by the reference in its parent: place,
-//! checksum, and the sums of what is below. No page of a tree ever changes, so readers need no latches, and
-//! a tree stays whole as long as its pages are pinned.
+//! A tree is identified by its root reference, and each page by its parent's reference: location, checksum and subtree
+//! sums. Pages never change, so readers need no latches and a tree stays valid while pinned.
 //!
-//! This module knows nothing of logs and slots, or of what an image means.
+//! This module is unaware of logs and slots, and does not interpret images.
 
 mod ahead;
 mod builder;
@@ -49,7 +48,7 @@ pub use evenkeel_record::item_hash;
 /// Sizes of pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Size of a leaf, unless a single item is larger. A leaf may be half as large again if two would take more room.
+    /// Leaf size, unless a single item is larger. A leaf may be 50% larger if two would take more space.
     pub leaf_bytes: usize,
     /// Size of an inner page, unless its separators are very long.
     pub inner_bytes: usize,
@@ -74,17 +73,17 @@ pub enum TreeError {
     /// A page could not be read, or does not match its reference.
     #[error(transparent)]
     Page(#[from] PageError),
-    /// A page has the right checksum but makes no sense.
+    /// A page has a valid checksum but is malformed.
     #[error("{file} at block {block} ({blocks} blocks) is malformed: {fault}", file = FileId::Pages)]
     Malformed {
         /// Its first block.
         block: u64,
-        /// How many.
+        /// Its length in blocks.
         blocks: u32,
         /// What is wrong with it.
         fault: DecodeFault,
     },
-    /// The page file takes no more data.
+    /// The page file is full or has failed.
     #[error(transparent)]
     Space(#[from] SpaceError),
 }

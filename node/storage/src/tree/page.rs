@@ -39,7 +39,7 @@ pub const PAGE_MAGIC: u32 = 0x454B_5047;
 pub const PAGE_VERSION: u16 = 1;
 /// Bytes of a page before its directory.
 pub const PAGE_HEADER_BYTES: usize = 32;
-/// Bytes of an entry's place in the directory.
+/// Size of a directory slot.
 pub const OFFSET_BYTES: usize = 4;
 /// Bytes of an entry before its key.
 pub const KEY_LENGTH_BYTES: usize = 2;
@@ -49,7 +49,7 @@ pub const KIND_LEAF: u8 = 1;
 /// The kind of a page that refers to others.
 pub const KIND_INNER: u8 = 2;
 
-/// A page whose directory is sound.
+/// A page with a validated directory.
 #[derive(Clone, Copy, Debug)]
 pub struct PageView<'a> {
     bytes: &'a [u8],
@@ -109,8 +109,7 @@ impl<'a> PageView<'a> {
         Ok((header, view))
     }
 
-    /// Opens a page that was opened before, without checking its entries again. `heads` are those of its
-    /// keys behind the prefix.
+    /// Reopens a page without revalidating it. `heads` are those of its keys after the prefix.
     ///
     /// # Panics
     /// Here or later, if the bytes are not those of a page that could be opened.
@@ -219,7 +218,7 @@ impl PageWriter {
         PageWriter { bytes, count, written: 0 }
     }
 
-    /// Adds an entry; `rest` is its key behind the prefix, and `write` writes what follows.
+    /// Adds an entry; `rest` is its key after the prefix, and `write` writes the value.
     pub fn entry(&mut self, rest: &[u8], write: impl FnOnce(&mut Vec<u8>)) {
         let offset = u32::try_from(self.bytes.len()).expect("pages are small").to_le_bytes();
         let at = PAGE_HEADER_BYTES + self.written * OFFSET_BYTES;

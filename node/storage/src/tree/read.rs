@@ -44,7 +44,7 @@ pub(crate) async fn get<D: Disk, R: Runtime>(
     Ok(page.view()?.get(key).map(Rc::from))
 }
 
-/// What a reader wants of a range whose leaves it reads one after the other.
+/// Bounds and limits of a range read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted<'a> {
     /// The least key, inclusive.
@@ -53,9 +53,9 @@ pub(crate) struct Wanted<'a> {
     pub(crate) upper: Option<&'a [u8]>,
     /// Whether to begin at the end.
     pub(crate) reverse: bool,
-    /// Most items that the reader will use.
+    /// Maximum items that the reader will use.
     pub(crate) items: u64,
-    /// Most bytes that they may have, as stored items give their sizes.
+    /// Their maximum size in bytes, by item headers.
     pub(crate) bytes: u64,
 }
 
@@ -96,7 +96,7 @@ impl Wanted<'_> {
                 return (leaves, None);
             }
             let leaf = page.child(if self.reverse { first - step } else { first + step });
-            // Rows beside items are not counted.
+            // System rows are not counted.
             items = items.saturating_sub(leaf.sums.items.max(1));
             bytes = bytes.saturating_sub(leaf.sums.bytes);
             leaves.push(leaf.page);
@@ -110,7 +110,7 @@ impl Wanted<'_> {
         (leaves, beyond)
     }
 
-    /// The items of a leaf that belong to the range, as far as the end is concerned at which it begins.
+    /// A leaf's items from the range's starting bound on; the other bound is not applied.
     fn items(&self, leaf: &LeafView<'_>) -> Range<usize> {
         match self.reverse {
             false => leaf.first_at(self.lower)..leaf.count(),
@@ -133,7 +133,7 @@ async fn first_parent<D: Disk, R: Runtime>(
     Ok(at)
 }
 
-/// The leaf in which a range begins, with its items from there on. The leaves behind it are read ahead.
+/// The first leaf of a range, with its items from there on. Prefetches the following leaves.
 pub(crate) async fn first_leaf<D: Disk, R: Runtime>(
     ahead: &mut Ahead<D, R>,
     root: &RootReference,
@@ -190,8 +190,8 @@ pub(crate) async fn leaf_from<D: Disk, R: Runtime>(
     (items.await, at.upper)
 }
 
-/// Announces the leaves below the next inner page before the others are used up. A page that cannot be read is left to
-/// whoever needs its leaves.
+/// Announces the next inner page's leaves before the queue drains. Read errors are left to the read that needs those
+/// leaves.
 async fn look_beyond<D: Disk, R: Runtime>(
     ahead: &mut Ahead<D, R>,
     root: &RootReference,
@@ -209,9 +209,8 @@ async fn look_beyond<D: Disk, R: Runtime>(
     ahead.beyond = beyond;
 }
 
-/// Gives up all pages of a tree, without reading its leaves. If an inner page cannot be read, the pages below it are
-/// not found and stay allocated. That costs space, but waiting for the page would cost every later flip. Returns the
-/// number of such inner pages.
+/// Releases all pages of a tree without reading its leaves. Pages under an unreadable inner page leak, since waiting
+/// for it would block all later checkpoints. Returns the number of such inner pages.
 pub(crate) async fn release<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     batch: &mut Batch<D, R>,

@@ -1,7 +1,6 @@
-//! Cuts a tree in pieces at some keys. Pages on either side of a key stay where they are; only those on the path to it
-//! are written anew, each as two pages.
+//! Splits a tree at given keys. Only the pages on the path to a split key are rewritten, each as two.
 //!
-//! The pages along a cut may be nearly empty; the next merge that reaches them joins them with others.
+//! Those pages may be nearly empty; the next flush that reaches them merges them with neighbours.
 
 use super::{Limits, Place, TreeError, builder::Builder, builder::Subtree, inner_page, leaf_page};
 use crate::{
@@ -16,12 +15,12 @@ use evenkeel_model::PartitionId;
 pub(crate) struct Pieces {
     /// The tree of each partition; `None` for one without items.
     pub(crate) of_parts: Vec<Option<RootReference>>,
-    /// What lies between them.
+    /// The ranges between them, owned by no partition.
     pub(crate) of_nobody: Vec<RootReference>,
 }
 
-/// Cuts a tree into the ranges of some partitions, which come in the order of their keys. The pages on the paths to the
-/// cuts are released, and those that replace them are flushed.
+/// Splits a tree into the ranges of the given partitions, in key order. Releases the pages on the split paths and syncs
+/// their replacements.
 pub(crate) async fn cut<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     batch: &mut Batch<D, R>,
@@ -49,8 +48,7 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(
     Ok(pieces)
 }
 
-/// Returns the tree of the items before `key`, and the tree of all others; `None` for a tree without items. What was
-/// written is flushed.
+/// Returns the trees of the items before `key` and of the rest; `None` if empty. New pages are synced.
 async fn split<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     batch: &mut Batch<D, R>,
@@ -75,7 +73,7 @@ async fn split<D: Disk, R: Runtime>(
         let is_before = |one: &Subtree| one.upper.as_deref().is_some_and(|upper| upper <= key);
         let mut rest = below.split_off(below.partition_point(is_before));
         before.append(&mut below);
-        // The last one has the upper bound of the page, which is behind the key.
+        // The last child has the page's upper bound, which is after the key.
         let cuts = rest.first().is_some_and(|first| &first.lower[..] < key);
         let next = cuts.then(|| rest.remove(0));
         behind.push(rest);

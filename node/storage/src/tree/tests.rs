@@ -1,4 +1,4 @@
-//! Trees against an ordered map: random merges on a disk in memory, with a check of every page after each.
+//! Checks trees against an ordered map: random flushes on an in-memory disk, verifying every page after each.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -84,7 +84,7 @@ impl World {
         });
     }
 
-    /// Walks over all pages; none may be unsound, lost or left behind.
+    /// Walks all pages; none may be invalid, lost or leaked.
     pub(super) fn check(&self) {
         let Some(root) = self.root else {
             assert!(self.model.is_empty());
@@ -121,7 +121,7 @@ impl World {
             let (mut lower, mut upper) = (Vec::new(), None);
             let mut ahead = Ahead::new(pages.clone(), pages.pin());
             loop {
-                // What is read ahead depends on what is wanted, and the leaves do not.
+                // The limit affects read-ahead, but not the leaves returned.
                 let items = [1, 100, u64::MAX][self.random.below(3) as usize];
                 let wanted =
                     Wanted { lower: &lower, upper: upper.as_deref(), reverse, items, bytes: u64::MAX };
@@ -225,7 +225,7 @@ fn a_cut_gives_each_part_its_items_and_loses_no_page() {
             let last = clips.pop().unwrap();
             clips.extend(last.split(&key));
         }
-        // What lies between the others belongs to nobody any more.
+        // Leave some ranges without a partition.
         clips.retain(|_| !world.random.once_in(4));
         let parts: Vec<_> = (1..).map(PartitionId).zip(clips).collect();
         let (pages, root) = (&world.pages, world.root);

@@ -1,7 +1,6 @@
-//! Checks every page of a tree. A scrub does this slowly, an offline inspection at full speed.
+//! Verifies every page of a tree, for scrubs and offline inspection.
 //!
-//! Pages are read from the device, even if they are in the cache. A bad page is reported and the walk goes
-//! on beside it; nothing is known of the pages below it.
+//! Reads bypass the cache. A bad page is reported and its subtree skipped.
 
 use super::{
     TreeError,
@@ -16,15 +15,15 @@ use evenkeel_host::{Disk, FileId, Runtime};
 /// What is wrong with a page.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// It could not be read, fails its checksum, or cannot be understood.
+    /// It is unreadable, fails its checksum or is malformed.
     #[error(transparent)]
     Unreadable(#[from] TreeError),
-    /// It is sound by itself but does not fit its place in the tree.
+    /// It is well-formed but inconsistent with its position in the tree.
     #[error("{file} at {page}: expected {expected}, found {found}", file = FileId::Pages)]
     OutOfPlace {
         /// The page.
         page: Extent,
-        /// What its place requires.
+        /// What its position requires.
         expected: String,
         /// What the page has instead.
         found: String,
@@ -34,15 +33,15 @@ pub enum Fault {
 /// Totals of what a walk has checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Walked {
-    /// Sound leaves.
+    /// Valid leaves.
     pub leaves: u64,
-    /// Sound inner pages.
+    /// Valid inner pages.
     pub inner_pages: u64,
     /// Bytes of these pages.
     pub bytes: u64,
-    /// Items in sound leaves.
+    /// Items in valid leaves.
     pub items: u64,
-    /// Unsound pages.
+    /// Invalid pages.
     pub faults: u64,
 }
 
@@ -51,23 +50,23 @@ pub struct Walked {
 pub struct Looked {
     /// Where it is.
     pub extent: Extent,
-    /// Whether a leaf belongs in its place.
+    /// Whether a leaf is expected at its position.
     pub is_leaf: bool,
 }
 
 /// A walk over the pages of a tree, one page per step.
 pub struct Walk<D: Disk, R: Runtime> {
     pages: Pages<D, R>,
-    /// Pages with keys before this one only are skipped.
+    /// Pages entirely before this key are skipped.
     lower: Vec<u8>,
-    /// So are those with keys from this one on only.
+    /// Pages entirely at or after this key are skipped.
     upper: Option<Vec<u8>>,
     rest: Vec<Subtree>,
     walked: Walked,
 }
 
 impl<D: Disk, R: Runtime> Walk<D, R> {
-    /// Begins at the root. The caller must keep the pages in place.
+    /// Starts at the root. The caller must pin the pages.
     pub fn new(pages: Pages<D, R>, root: &RootReference) -> Self {
         Walk::within(pages, root, Vec::new(), None)
     }
@@ -154,8 +153,7 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
         Ok(below)
     }
 
-    /// Checks the header. A page keeps the name of the partition that it was written for, and splits hand
-    /// the page on.
+    /// Checks the header. The partition id may differ, since children inherit their parent's pages.
     fn check_header(subtree: &Subtree, header: PageHeader) -> Result<(), Fault> {
         let expected = PageHeader { level: subtree.level as u8, ..header };
         if header == expected { Ok(()) } else { Err(out_of_place(subtree, &expected, &header)) }
@@ -175,7 +173,7 @@ fn out_of_place(subtree: &Subtree, expected: &impl std::fmt::Debug, found: &impl
     }
 }
 
-/// Checks that keys rise and stay within the bounds of their page.
+/// Checks that keys ascend and stay within their page's bounds.
 fn check_key(subtree: &Subtree, last: Option<&[u8]>, key: &[u8]) -> Result<(), Fault> {
     let rises = last.is_none_or(|last| last < key);
     let inside = key >= &subtree.lower[..] && subtree.upper.as_deref().is_none_or(|upper| key < upper);

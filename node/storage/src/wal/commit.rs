@@ -25,7 +25,7 @@ struct Waits {
     /// The highest durable sequence with no gap before it.
     durable: u64,
     failed: Option<WalFailed>,
-    /// Tasks that wait for the frames behind `durable`, one list per frame.
+    /// Waiters for the frames after `durable`, one list per frame.
     lists: VecDeque<Vec<Waker>>,
     spare: Vec<Vec<Waker>>,
 }
@@ -49,12 +49,12 @@ impl Commits {
         Durable { commits: Rc::clone(self), sequence, place: None, refused: None }
     }
 
-    /// A future for a record that was not appended because the log has stopped.
+    /// A failed future, for a record not appended because the WAL has stopped.
     pub(crate) fn refused(self: &Rc<Self>, reason: WalFailed) -> Durable {
         Durable { commits: Rc::clone(self), sequence: u64::MAX, place: None, refused: Some(reason) }
     }
 
-    /// Notes that everything up to `durable` is durable, and moves the tasks that waited for it to `woken`.
+    /// Marks frames up to `durable` as durable and moves their waiters to `woken`.
     pub(crate) fn advance(&self, durable: u64, woken: &mut Vec<Waker>) {
         let mut waits = self.waits.borrow_mut();
         assert!(waits.failed.is_none(), "a log that failed acknowledges nothing more");
@@ -68,7 +68,7 @@ impl Commits {
         }
     }
 
-    /// Notes that nothing more will become durable, and moves all waiting tasks to `woken`.
+    /// Fails all waiters, moving them to `woken`.
     pub(crate) fn fail(&self, reason: WalFailed, woken: &mut Vec<Waker>) {
         let mut waits = self.waits.borrow_mut();
         waits.failed.get_or_insert(reason);
@@ -79,7 +79,7 @@ impl Commits {
 }
 
 impl Waits {
-    /// Registers the task that waits for `sequence`; if it has a place already, it keeps that.
+    /// Registers a waiter for `sequence`, reusing its slot if it has one.
     fn register(&mut self, sequence: u64, place: &mut Option<usize>, waker: &Waker) {
         let ahead = usize::try_from(sequence - self.durable - 1).expect("few frames wait to be durable");
         while self.lists.len() <= ahead {
@@ -97,7 +97,7 @@ impl Waits {
     }
 }
 
-/// Resolves when the appended record is durable, or the log has stopped for good.
+/// Resolves when the appended record is durable or the WAL has stopped.
 #[derive(Debug)]
 #[must_use = "what was appended is acknowledged only when this has resolved"]
 pub struct Durable {

@@ -1,5 +1,4 @@
-//! Frames: the content of one device write. This module has their byte layout and checksum, and does not
-//! know what they mean.
+//! WAL frames, one per device write: byte layout and checksum.
 //!
 //! ```text
 //! offset  bytes  field
@@ -26,13 +25,11 @@
 //!    128         records
 //! ```
 //!
-//! All integers are little-endian. The checksum is seeded with [`seed`] of run and segment, so that a frame
-//! from an earlier use of a segment's file is never taken for a present one. A later version may change
-//! everything except magic, version, run, segment, frame bytes and checksum. These let this version tell an
-//! unknown frame from a torn one.
+//! All integers are little-endian. The checksum uses a [`seed`] derived from run and segment, so a stale frame in a
+//! recycled file is never mistaken for a current one. A later version may change everything except magic, version, run,
+//! segment, frame bytes and checksum, which distinguish an unsupported frame from a torn one.
 //!
-//! A log goes on in the version in which it was written, until it is told to go on in the latest. So the program before
-//! can take it up again.
+//! A WAL keeps its format version until explicitly upgraded, so that the previous release can still open it.
 
 use crate::bytes::{u16_at, u32_at, u64_at, u128_at};
 use evenkeel_host::BLOCK_BYTES;
@@ -43,13 +40,13 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 pub const FRAME_HEADER_BYTES: usize = 128;
 /// The first four bytes of a frame.
 pub const FRAME_MAGIC: u32 = 0x454B_5746;
-/// The latest version, in which new logs are written.
+/// The latest version, used for new WALs.
 pub const FRAME_VERSION: u16 = 4;
-/// The earliest version that this program reads, and goes on in.
+/// The earliest version that this release reads and writes.
 pub const FRAME_VERSION_MIN: u16 = 2;
 /// The first version in which a partition can be split.
 pub const SPLITS_FROM: u16 = 3;
-/// The first version that can say what tables have their partitions do, and what transactions have left there.
+/// The first version with table features and transaction state.
 pub const DUTIES_FROM: u16 = 4;
 /// Flag of the first frame of a run.
 pub const FLAG_RUN_START: u16 = 1;
@@ -65,7 +62,7 @@ const _: () = assert!(FRAME_HEADER_BYTES < BLOCK_BYTES && BLOCK_BYTES.is_multipl
 pub struct FrameHeader {
     /// The format version.
     pub version: u16,
-    /// First frame of a run: the previous checksum names the last frame that recovery found whole.
+    /// First frame of a run: it chains to the last intact frame found by recovery.
     pub run_start: bool,
     /// Whether a run starts with this frame in the middle of a segment.
     pub resumes: bool,
@@ -73,13 +70,13 @@ pub struct FrameHeader {
     pub shard: u32,
     /// The cluster.
     pub cluster: ClusterId,
-    /// The run, drawn at random by each start.
+    /// The run id, chosen randomly at each start.
     pub run: u64,
-    /// Place of the segment in the log's order.
+    /// The segment sequence.
     pub segment: u32,
     /// Bytes of the frame, padding included.
     pub frame_bytes: u32,
-    /// Number of the frame in the log.
+    /// The frame sequence.
     pub sequence: u64,
     /// Highest sequence known durable when the frame was built.
     pub durable: u64,
@@ -95,24 +92,23 @@ pub struct FrameHeader {
     pub oldest_segment: u32,
     /// The node.
     pub node: NodeId,
-    /// The last flip of the page file known durable when the frame was built. If the page file only has an
-    /// older one, this flip was lost.
+    /// The last checkpoint known durable when the frame was built. A page file with an older one has lost it.
     pub flip: u64,
 }
 
-/// Why bytes are not a frame of a known version.
+/// Why a frame is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameFault {
-    /// They do not begin like a frame, or the length given is impossible.
+    /// The magic number is missing or the length is impossible.
     Absent,
-    /// They begin like a frame, but the checksum is wrong: torn, damaged, or left over.
+    /// The checksum is wrong: the frame is torn, corrupt or stale.
     Broken {
         /// The checksum in the header.
         expected: u128,
         /// The checksum of the bytes.
         found: u128,
     },
-    /// They are a whole frame, but in a format that this program does not know.
+    /// The frame is intact but has an unsupported format.
     Unsupported {
         /// Which field.
         what: &'static str,
@@ -161,8 +157,7 @@ pub fn seal(header: &FrameHeader, frame: &mut [u8]) -> u128 {
     checksum
 }
 
-/// The claims in the first block of a frame, before anything is checked. They are enough to read the whole
-/// frame, or to see cheaply that it cannot be the frame searched for.
+/// Unverified header fields from a frame's first block: enough to read the whole frame, or to rule it out cheaply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// Bytes of the whole frame.
@@ -171,7 +166,7 @@ pub struct Claim {
     pub run: u64,
     /// The segment.
     pub segment: u32,
-    /// Number of the frame in the log.
+    /// The frame sequence.
     pub sequence: u64,
     /// Highest sequence known durable.
     pub durable: u64,
@@ -179,8 +174,7 @@ pub struct Claim {
     pub offset: u32,
 }
 
-/// Reads the claims of the frame at the beginning of `block`, if there seems to be one of at most
-/// `frame_bytes_max`. Nothing in them can be trusted before [`open`].
+/// Peeks at the header in `block`, if it looks like a frame of at most `frame_bytes_max`. Untrusted until [`open`].
 pub fn claim(block: &[u8], frame_bytes_max: usize) -> Option<Claim> {
     if block.len() < FRAME_HEADER_BYTES || u32_at(block, 0) != FRAME_MAGIC {
         return None;
@@ -198,7 +192,7 @@ pub fn claim(block: &[u8], frame_bytes_max: usize) -> Option<Claim> {
     })
 }
 
-/// Checks that `frame` is exactly one whole frame of a known version, and returns its header and checksum.
+/// Verifies that `frame` is exactly one intact frame of a supported version; returns its header and checksum.
 pub fn open(frame: &[u8]) -> Result<(FrameHeader, u128), FrameFault> {
     let claimed = claim(frame, frame.len()).ok_or(FrameFault::Absent)?;
     if claimed.frame_bytes != frame.len() {

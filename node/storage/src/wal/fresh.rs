@@ -1,17 +1,17 @@
-//! The records of the newest frames, kept in memory for a reader that keeps up with the log.
+//! An in-memory buffer of the newest WAL records, for a tailing reader that keeps up.
 //!
-//! Reading them from the disk again would cost a core several times as much. Nobody waits for the reader: if it falls
-//! behind, what is kept is dropped, and it reads that from the disk.
+//! Rereading them from disk would cost several times as much CPU. The writer never waits: if the reader falls behind,
+//! the buffer is dropped and it reads from disk.
 
 use std::task::{Context, Poll, Waker};
 
-/// The reader is woken each time that this part of the memory has filled. So it has time, and finds the records in the
-/// processor's cache.
+/// The reader is woken whenever another 1/N of the buffer fills, so it has slack and finds the records in the CPU
+/// cache.
 const WAKING_PART: usize = 16;
-/// A frame counts as so many bytes more than its records, so that empty ones fill the memory too.
+/// Overhead charged per frame, so that empty frames count too.
 const FRAME_BYTES_MIN: usize = 64;
 
-/// The records of frames that follow each other.
+/// The records of consecutive frames.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     first: u64,
@@ -20,14 +20,14 @@ pub(crate) struct Batch {
     records: Vec<u8>,
 }
 
-/// What is kept for the reader. At first there is no memory for it.
+/// The tail buffer. Its default capacity is zero.
 #[derive(Debug, Default)]
 pub(crate) struct Fresh {
     bytes_max: usize,
     kept: Batch,
-    /// Takes the place of `kept` while the reader has that.
+    /// Replaces `kept` while the reader holds that.
     spare: Option<Batch>,
-    /// Bytes that have come since the reader was woken last.
+    /// Bytes added since the reader was last woken.
     untold: usize,
     reader: Option<Waker>,
 }
@@ -41,12 +41,12 @@ impl Batch {
         }
     }
 
-    /// The frame behind the last one.
+    /// The frame after the last one.
     pub(crate) fn next(&self) -> u64 {
         self.first + self.ends.len() as u64
     }
 
-    /// Each frame from one on, with its records.
+    /// Each frame starting at `from`, with its records.
     pub(crate) fn frames(&self, from: u64) -> impl Iterator<Item = (u64, &[u8])> {
         (from.max(self.first)..self.next()).map(|frame| {
             let at = (frame - self.first) as usize;
@@ -72,13 +72,13 @@ impl Batch {
 }
 
 impl Fresh {
-    /// Keeps up to so many bytes. As much again is with the reader at times.
+    /// Buffers up to `bytes_max`. The reader may hold as much again.
     pub(crate) fn new(bytes_max: usize) -> Fresh {
         let (kept, spare) = (Batch::with_room(bytes_max), Some(Batch::with_room(bytes_max)));
         Fresh { bytes_max, kept, spare, ..Fresh::default() }
     }
 
-    /// A frame is on its way to the disk.
+    /// Buffers a submitted frame's records.
     pub(crate) fn note(&mut self, frame: u64, records: &[u8]) {
         let bytes = records.len() + FRAME_BYTES_MIN;
         if bytes > self.bytes_max {
@@ -98,7 +98,7 @@ impl Fresh {
         self.untold > self.bytes_max / WAKING_PART
     }
 
-    /// Ready once, each time that enough has come.
+    /// Ready once each time enough records have accumulated.
     pub(crate) fn poll_enough(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.is_worth_waking() {
             self.untold = 0;
@@ -108,8 +108,8 @@ impl Fresh {
         Poll::Pending
     }
 
-    /// Gives out the frames before `end`, if `from` is one of those that are kept. The memory is to be
-    /// [given back](Self::give_back); until then nothing more is given out.
+    /// Takes the frames before `end`, if `from` is buffered. The batch must be [given back](Self::give_back) before
+    /// another can be taken.
     pub(crate) fn take(&mut self, from: u64, end: u64) -> Option<Batch> {
         let end = end.min(self.kept.next());
         let mut later = self.spare.take_if(|_| (self.kept.first..end).contains(&from))?;
@@ -120,7 +120,7 @@ impl Fresh {
         Some(taken)
     }
 
-    /// The reader is through with what it has taken.
+    /// Returns a batch's memory for reuse.
     pub(crate) fn give_back(&mut self, batch: Batch) {
         self.spare = Some(batch);
     }

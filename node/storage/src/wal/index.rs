@@ -1,14 +1,11 @@
-//! Finds frames in the log. The place of one frame every quarter of a megabyte is noted; others are found
-//! from there.
-//!
-//! This module does not know what is in the frames.
+//! A sparse index of WAL frames, with one entry per 256 KiB. Other frames are found by scanning from there.
 
 use std::collections::VecDeque;
 
-/// Distance between two noted places.
+/// Distance between index entries.
 const STEP_BYTES: u64 = 256 * 1024;
 
-/// The place where a frame begins.
+/// A frame's location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FramePlace {
     pub(crate) frame: u64,
@@ -16,14 +13,14 @@ pub(crate) struct FramePlace {
     pub(crate) offset: u64,
 }
 
-/// The places of some frames, in order.
+/// The locations of sampled frames, in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FrameIndex {
     places: VecDeque<FramePlace>,
 }
 
 impl FrameIndex {
-    /// Notes the next frame.
+    /// Offers the next frame for indexing.
     pub(crate) fn note(&mut self, place: FramePlace) {
         let is_near =
             |last: &FramePlace| last.segment == place.segment && place.offset < last.offset + STEP_BYTES;
@@ -32,19 +29,19 @@ impl FrameIndex {
         }
     }
 
-    /// The last noted place that is not behind `frame`.
+    /// The last index entry at or before `frame`.
     pub(crate) fn before(&self, frame: u64) -> Option<FramePlace> {
         let behind = self.places.partition_point(|place| place.frame <= frame);
         self.places.get(behind.checked_sub(1)?).copied()
     }
 
-    /// The first frame behind this one whose place is noted.
+    /// The first indexed frame after `frame`.
     pub(crate) fn behind(&self, frame: u64) -> Option<u64> {
         let behind = self.places.partition_point(|place| place.frame <= frame);
         self.places.get(behind).map(|place| place.frame)
     }
 
-    /// The first frame whose place is known.
+    /// The first indexed frame.
     pub(crate) fn first(&self) -> Option<u64> {
         self.places.front().map(|place| place.frame)
     }

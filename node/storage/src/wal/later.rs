@@ -1,8 +1,7 @@
-//! Notices that a later version has written to a log, before anything on its disk is changed.
+//! Detects a WAL written by a later version, before anything on disk is modified.
 //!
-//! A log changes its version only at the start of a segment. So the first frames of the
-//! files are enough. This does not rely on what a later version may change in a frame: where else it keeps the frame's
-//! offset, recovery would take the log for an empty one.
+//! The version changes only at segment boundaries, so checking each file's first frame suffices. Only version-stable
+//! fields are used: if a later version moved the offset field, recovery would mistake the WAL for an empty one.
 
 use super::{
     frame::{self, FRAME_VERSION, FrameFault},
@@ -11,7 +10,7 @@ use super::{
 use crate::{bytes::u16_at, error::OpenError, limits::FRAME_BYTES_MAX};
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId};
 
-/// Refuses the disk of a shard if a later version has written to the log on it. Writes nothing.
+/// Rejects a shard's disk if a later version wrote to its WAL. Writes nothing.
 ///
 /// # Errors
 /// [`OpenError::Unsupported`], or the device fails.
@@ -24,7 +23,7 @@ pub async fn refuse_later<D: Disk>(disk: &D) -> Result<(), OpenError> {
         let block = reader.piece(file, 0, BLOCK_BYTES).await?;
         let claim = frame::claim(block, FRAME_BYTES_MAX).filter(|_| u16_at(block, 4) > FRAME_VERSION);
         let Some(claim) = claim.filter(|claim| claim.frame_bytes as u64 <= file_bytes) else { continue };
-        // A frame that is not whole says nothing.
+        // A corrupt frame proves nothing.
         if let Err(FrameFault::Unsupported { what, found }) =
             frame::open(reader.piece(file, 0, claim.frame_bytes).await?)
         {

@@ -1,10 +1,11 @@
-//! The state of a running log: frames being built, frames being written, what is durable.
+//! The state of a running WAL: frames being built, in flight and durable.
 //!
-//! Records are written straight into the buffer of the frame being built. Frames are written in order, at most two at a
-//! time: frame N+2 is not submitted before N is durable. This lets recovery tell a power cut from damage. A frame's
-//! header is only filled in when the frame is submitted, so that its `durable` mark is as high as possible.
+//! Records are encoded directly into the current frame's buffer. Frames are written in order, at most two at a time:
+//! N+2 is submitted only once N is durable, which lets recovery distinguish a torn tail from corruption. The header is
+//! filled in at submission, so its `durable` field is as recent as possible. A frame is *covered* once a later one
+//! records it as durable.
 //!
-//! This module decides and counts; the [`writer`](super::writer) task carries out its decisions.
+//! This module only decides; the [`writer`](super::writer) task does the IO.
 
 mod versions;
 
@@ -30,29 +31,28 @@ use std::{
 };
 use versions::Versions;
 
-/// Room that records always leave: one block for the empty frame that covers the last of them, and one for the frame
-/// that announces released segments. Without room for that announcement a full log would stay full for ever.
+/// Space that records always leave free: one block for the covering frame, and one for the frame that records released
+/// segments, without which a full WAL could never be trimmed.
 const LAST_FRAMES_BYTES: usize = 2 * BLOCK_BYTES;
 
-/// Identity of the writer of a log, stored in each frame.
+/// The WAL writer's identity, stored in each frame.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Identity {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
     pub(crate) shard: ShardId,
-    /// Drawn at random by each start.
+    /// Chosen randomly at each start.
     pub(crate) run: u64,
 }
 
-/// How urgent a record is when room is short.
+/// A record's priority when space is short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// Takes room, and leaves some for records that give room back.
+    /// A normal entry. Must leave a reserve for records that free space.
     Entry,
-    /// An entry that gives room back. When the disk is full, other entries leave a quarter of a segment for these.
+    /// An entry that frees space. On a full disk, a quarter of a segment is reserved for these.
     Relief,
-    /// Creates or drops a partition, belongs to consensus, or was let in before. Never has to leave room for others,
-    /// and may use the last of it.
+    /// A partition create or drop, a consensus record, or an already admitted entry. May use all remaining space.
     Control,
 }
 
@@ -86,7 +86,7 @@ pub(crate) struct Write<B> {
     pub(crate) lane: usize,
 }
 
-/// The log of one shard.
+/// A shard's WAL.
 pub(crate) struct Log<D: Disk> {
     disk: D,
     config: WalConfig,
@@ -102,21 +102,20 @@ pub(crate) struct Log<D: Disk> {
     versions: Versions,
     /// Checksum of the last frame submitted.
     previous: u128,
-    /// The `durable` mark of the last frame submitted.
+    /// The `durable` field of the last frame submitted.
     covered: u64,
     /// The last frame that must be covered: one with records, or the first of the run.
     to_cover: u64,
     quiet_since_ns: u64,
-    /// Buffer and place of the empty frame, while it is the last frame.
+    /// Buffer and location of the empty frame, while it is the last frame.
     empty: Option<D::Buffer>,
     empty_place: Option<Place>,
     run_started: bool,
     /// Whether a frame is needed to announce released segments.
     release_wanted: bool,
-    /// The last flip of the page file known durable.
+    /// The last checkpoint known durable.
     flip: u64,
-    /// Pinned segments that are no longer needed once a given frame is durable, because it records that their partition
-    /// is gone.
+    /// Segments to unpin once the frame with their partition's drop record is durable.
     unpins: VecDeque<(u64, u32)>,
     closing: bool,
     finished: bool,
@@ -126,8 +125,7 @@ pub(crate) struct Log<D: Disk> {
 }
 
 impl<D: Disk> Log<D> {
-    /// A log that continues behind the last frame that was found. Everything up to that frame is durable, and so is `flip`
-    /// of the page file.
+    /// Continues a WAL after its last recovered frame. All frames up to it, and checkpoint `flip`, are durable.
     pub(crate) fn new(
         disk: D,
         config: WalConfig,
@@ -187,7 +185,7 @@ impl<D: Disk> Log<D> {
         write_record(space, header, checksum, payload_bytes, fill);
         frame.used += bytes;
         frame.records += 1;
-        // The writer looks again when there is something to write, and when that is worth a write of its own.
+        // Wake the writer when the frame gets its first record, and when it becomes large enough for its own write.
         let gathered = self.config.gathered_bytes_min;
         let is_gathered = frame.used >= gathered && frame.used - bytes < gathered;
         if is_gathered || (frame.records == 1 && self.queue.len() <= 2) {
@@ -203,7 +201,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Checks that a record of `bytes` can be taken; returns whether it joins the frame being built.
+    /// Checks that a record of `bytes` is admissible; returns whether it fits the current frame.
     pub(crate) fn admit(&self, class: Class, bytes: usize) -> Result<bool, Refused> {
         let alone = (FRAME_HEADER_BYTES + bytes).next_multiple_of(BLOCK_BYTES);
         if alone > self.config.frame_bytes_max {
@@ -229,8 +227,8 @@ impl<D: Disk> Log<D> {
         self.queue.back().is_some_and(|frame| !frame.is_ended && frame.used + bytes <= frame.buffer.len())
     }
 
-    /// Bytes that a record of this class must leave free in the last segment, and the number of files that it must not
-    /// begin: on a full disk the next start needs one.
+    /// The reserve that this class must leave: bytes in the last segment, and unused files, since the next start needs
+    /// one on a full disk.
     fn left_by(&self, class: Class) -> (usize, usize) {
         let (starved, reserve) = (self.ring.is_starved(), self.config.reserve_bytes());
         match class {
@@ -247,9 +245,9 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Checks that records of `bytes` in total can be taken one after the other, if each of them can be taken alone.
-    /// A member that catches up gets many at once, and must get on while others write. So they may make the queue twice
-    /// as long, but no longer: others are refused until it is short again.
+    /// Checks that individually admissible records totalling `bytes` fit together. A replica that is catching up
+    /// receives large batches and must progress under other writes, so batches may double the queue length. Other
+    /// appends are rejected until it drains.
     pub(crate) fn admit_together(&self, class: Class, bytes: usize) -> Result<(), Refused> {
         if self.queue.len() > 2 * self.config.frames_queued_max && !self.joins(bytes) {
             return Err(Refused::Busy);
@@ -290,8 +288,8 @@ impl<D: Disk> Log<D> {
         write
     }
 
-    /// Whether the next frame waits for the one under way. If that one holds several records, the log is busy, and what
-    /// comes meanwhile shares a write, unless it is worth one of its own.
+    /// Whether the next frame waits for the one in flight. If that has several records the WAL is busy, so new records
+    /// are batched until they justify their own write.
     fn is_gathering(&self) -> bool {
         let is_busy = |flight: &Flight| matches!(flight, Flight::Frame { records: 2.., .. });
         let is_small = self.queue.len() == 1 && self.queue[0].used < self.config.gathered_bytes_min;
@@ -371,7 +369,7 @@ impl<D: Disk> Log<D> {
         Write { place, buffer, bytes, lane }
     }
 
-    /// Notes that the write on `lane` is durable, and moves the tasks that waited for it to `woken`.
+    /// Marks the write on `lane` as durable and moves its waiters to `woken`.
     pub(crate) fn written(&mut self, lane: usize, buffer: D::Buffer, woken: &mut Vec<Waker>) {
         let flight = self.flights[lane].take().expect("the write was under way");
         if buffer.len() == BLOCK_BYTES && self.empty.is_none() {
@@ -396,13 +394,13 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Stops the log for good.
+    /// Stops the WAL permanently.
     pub(crate) fn fail(&mut self, reason: WalFailed, woken: &mut Vec<Waker>) {
         self.commits.fail(reason, woken);
         self.queue.clear();
     }
 
-    /// When the idle log wants to write next.
+    /// When the next idle frame is due.
     pub(crate) fn idle_at_ns(&self) -> u64 {
         let wait = if self.covered < self.to_cover {
             self.config.idle_frame_after
@@ -412,14 +410,14 @@ impl<D: Disk> Log<D> {
         self.quiet_since_ns.saturating_add(u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX))
     }
 
-    /// Checks again later whether the log is idle, because it was not.
+    /// Postpones the idle check, because the WAL is busy.
     pub(crate) fn postpone_idle(&mut self, now_ns: u64) {
         self.quiet_since_ns = now_ns;
     }
 
     /// The next segment file to create, so that it is ready before the present segment is full.
     pub(crate) fn wanted_file(&mut self) -> Option<FileId> {
-        // When a log is being closed, its last frame must still be covered.
+        // The last frame must be covered before closing.
         let is_done = self.closing && self.queue.is_empty() && self.covered >= self.to_cover;
         if is_done { None } else { self.ring.wanted() }
     }
@@ -434,21 +432,20 @@ impl<D: Disk> Log<D> {
         self.unpins.push_back((frame, segment));
     }
 
-    /// Notes that a flip of the page file is durable. The log will soon announce the segments that the flip has
-    /// released.
+    /// Records a durable checkpoint. The segments it freed are released in an upcoming frame.
     pub(crate) fn flipped(&mut self, flip: u64) {
         self.flip = flip;
         self.announce_soon();
     }
 
-    /// A reader needs the log from this frame on.
+    /// Retains the WAL from this frame on for a tailing reader.
     pub(crate) fn hold_from(&mut self, frame: u64) {
         let place = self.ring.index().before(frame);
         self.ring.hold_from(place.map_or(0, |place| place.segment));
         self.announce_soon();
     }
 
-    /// The disk has no room for another segment file.
+    /// Records that the disk is too full for another segment.
     pub(crate) fn lacks_file(&mut self) {
         self.ring.preparation_failed();
         self.announce_soon();
@@ -462,13 +459,13 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Makes the log write and cover everything that is left, and then end.
+    /// Starts shutdown: writes and covers all remaining frames.
     pub(crate) fn close(&mut self) {
         self.closing = true;
         self.wake_writer();
     }
 
-    /// The first frame that nobody may read yet. The last one, if it is empty, may be being written again in place.
+    /// The first frame that is not yet readable. A trailing empty frame may be being rewritten in place.
     pub(crate) fn unreadable_from(&self) -> u64 {
         let last = self.sequence_next - u64::from(self.empty_place.is_some());
         last.min(self.commits.durable() + 1)
@@ -479,7 +476,7 @@ impl<D: Disk> Log<D> {
         self.sequence_next + self.queue.len() as u64 - 1
     }
 
-    /// The number of this run, drawn at random.
+    /// This run's random id.
     pub(crate) fn run(&self) -> u64 {
         self.identity.run
     }
@@ -489,7 +486,7 @@ impl<D: Disk> Log<D> {
         !self.queue.is_empty()
     }
 
-    /// Whether the log is being closed.
+    /// Whether the WAL is closing.
     pub(crate) fn closing(&self) -> bool {
         self.closing
     }
@@ -503,7 +500,7 @@ impl<D: Disk> Log<D> {
         self.commits.failed().is_some() || (self.closing && idle && self.flights.iter().all(Option::is_none))
     }
 
-    /// Notes that the writer has ended, so nothing more will become durable.
+    /// Records that the writer has exited, so nothing more will become durable.
     pub(crate) fn finish(&mut self, woken: &mut Vec<Waker>) {
         self.finished = true;
         self.fail(WalFailed::Closed, woken);
@@ -519,7 +516,7 @@ impl<D: Disk> Log<D> {
         Poll::Pending
     }
 
-    /// Why nothing more can be appended, if the log has stopped.
+    /// Why the WAL has stopped, if it has.
     pub(crate) fn stopped(&self) -> Option<WalFailed> {
         self.commits.failed().or(self.closing.then_some(WalFailed::Closed))
     }
@@ -547,7 +544,7 @@ impl<D: Disk> Log<D> {
         usize::try_from(sequence % 2).expect("it is 0 or 1")
     }
 
-    /// The counters of the log; those of the tables are zero.
+    /// The WAL's counters; memtable fields are zero.
     pub(crate) fn statistics(&self) -> EngineStatistics {
         EngineStatistics {
             frame_durable: self.commits.durable(),

@@ -1,11 +1,11 @@
-//! The write-ahead log of one shard: durable, shared by all its partitions, in recycled segments.
+//! A shard's write-ahead log, shared by its partitions and stored in recycled segments.
 //!
-//! [`record`] and [`frame`] are the format, with `split` for the payload of one kind and `view` for that of entries. `segment` is the ring of files, and
-//! `index` finds frames in them. `log` and `writer` write; `commit` releases waiting tasks. `recovery` reads everything
-//! back through `reader`, and `salvage` reads what is left of a damaged log. `later` refuses a log that a later version
-//! has written. `fresh` keeps the newest records for a reader.
+//! [`record`] and [`frame`] define the format, and `split` the payload of split records. `segment` manages the files
+//! and `index` locates frames. `log` and `writer` write; `commit` wakes waiters. `recovery` replays through `reader`,
+//! and `salvage` reads what remains of a corrupt WAL. `later` rejects newer formats. `fresh` buffers the newest records
+//! for a tailing reader.
 //!
-//! The log knows partitions only as numbers in records, and does not know what their entries mean.
+//! The WAL sees partitions only as ids and does not interpret entries.
 
 pub(crate) mod commit;
 pub mod frame;
@@ -39,7 +39,7 @@ use std::time::Duration;
 
 const _: () = assert!(FRAME_HEADER_BYTES.is_multiple_of(record::RECORD_ALIGN_BYTES));
 
-/// Configuration of the log. [`WalConfig::new`] fills in the values for production.
+/// WAL configuration. [`WalConfig::new`] gives the production values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalConfig {
     /// Size of a segment file, a multiple of 4096.
@@ -50,22 +50,21 @@ pub struct WalConfig {
     pub frame_bytes_max: usize,
     /// Frames written at the same time, 1 or 2.
     pub writes_in_flight_max: usize,
-    /// While a frame with several records is being written, another one leaves beside it only if it has this many bytes
-    /// or is full. With 0 it always does.
+    /// While a multi-record frame is in flight, a second is submitted only if it is this large or full. 0 disables this
+    /// batching.
     pub gathered_bytes_min: usize,
-    /// Full frames that may wait; beyond them appends are refused as busy. For entries that come together it is twice
-    /// as many.
+    /// Maximum queued full frames before appends are rejected as busy. Doubled for batches of entries.
     pub frames_queued_max: usize,
     /// Budget of all segments together.
     pub wal_bytes_max: u64,
-    /// Time after which an idle log covers its last frame with an empty one.
+    /// Idle time after which an empty frame covers the last one.
     pub idle_frame_after: Duration,
     /// Interval at which it then writes further empty frames.
     pub idle_frame_every: Duration,
 }
 
 impl WalConfig {
-    /// The configuration for production, with the given sizes of a segment and of the whole log.
+    /// The production configuration for the given segment size and WAL budget.
     pub fn new(segment_bytes: u64, wal_bytes_max: u64) -> Self {
         assert!(segment_bytes >= SEGMENT_BYTES_MIN, "a segment must hold the largest item");
         WalConfig {
@@ -81,7 +80,7 @@ impl WalConfig {
         }
     }
 
-    /// Room in the last segment that entries must leave, so that partitions can still be dropped.
+    /// Space reserved in the last segment so that partitions can still be dropped.
     pub(crate) fn reserve_bytes(&self) -> usize {
         let eighth = usize::try_from(self.segment_bytes / 8).unwrap_or(usize::MAX);
         eighth.clamp(5 * BLOCK_BYTES, 64 * BLOCK_BYTES).next_multiple_of(BLOCK_BYTES)
@@ -92,7 +91,7 @@ impl WalConfig {
         usize::try_from(self.wal_bytes_max / self.segment_bytes).unwrap_or(usize::MAX)
     }
 
-    /// Refuses a configuration that cannot work.
+    /// Validates the configuration.
     pub(crate) fn check(&self) -> Result<(), OpenError> {
         let block = BLOCK_BYTES as u64;
         let whole = |bytes: u64| bytes != 0 && bytes.is_multiple_of(block);

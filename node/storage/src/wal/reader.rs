@@ -5,7 +5,7 @@
 use evenkeel_host::{Disk, DiskError, FileId};
 use std::ops::Deref;
 
-/// A window over the files of a log.
+/// A buffered reader over WAL segments.
 pub(crate) struct Reader<D: Disk> {
     disk: D,
     file_bytes: u64,

@@ -1,29 +1,28 @@
-//! Reads the log at start. This finds its content and its end, and shows whether anything acknowledged is gone.
+//! WAL recovery: replays the records, finds the end, and detects loss of acknowledged data.
 //!
-//! Frames are chained by sequence and by the previous frame's checksum, over segments and runs. The walk starts at the
-//! oldest segment that is needed and follows the chain. Say that frame N comes next, and the chain so far ends in
-//! checksum C. The walk goes on with the first of these that exists:
+//! Frames are chained by sequence and previous checksum, across segments and runs (a run lasts from one start to the
+//! next). Replay follows the chain from the oldest live segment. If frame N is next and the chain ends in checksum C,
+//! it takes the first of:
 //!
-//! 1. the first frame of a *later run* that names N and C: an earlier start found that the log ends here
-//!    and cut what is behind, so whatever else claims N was never acknowledged;
-//! 2. a whole frame in the place where N belongs, of the same segment, and of the same run or one that resumes there;
-//! 3. the first frame of a later segment of the same run that names N and C.
+//! 1. the first frame of a *later run* with N and C: an earlier recovery truncated here, so any other frame N was never
+//!    acknowledged;
+//! 2. an intact frame at N's expected offset, with the same segment and the same or a resuming run;
+//! 3. the first frame of a later segment of the same run with N and C.
 //!
-//! Otherwise the log ends before N, or N is damaged. N is *damaged* if any whole frame outside the chain says `durable`
-//! ≥ N, because that frame was built when N had been acknowledged. A frame of the chain's own run is such evidence
-//! wherever it stands, since the disk may have written that very frame over N. Mere leftovers never say so: frames from
-//! an earlier use of a segment's file, and frames cut by an earlier start, only name as durable what was so before the
-//! chain's end.
+//! Otherwise the WAL ends before N, or N is corrupt. N is *corrupt* if any intact frame outside the chain has `durable`
+//! ≥ N, proving that N was acknowledged. A frame of the chain's own run counts at any offset, since a misdirected write
+//! may have put it over N. Stale frames, from a recycled file or an earlier truncation, never qualify: their `durable`
+//! precedes the chain's end.
 //!
-//! Without such evidence, N and everything behind it were never acknowledged. These are at most
-//! [`WRITES_IN_FLIGHT_MAX`](crate::limits::WRITES_IN_FLIGHT_MAX) frames. They are cut, and the next run writes N again
-//! in a segment of its own. Its first frame confirms the cut; until that frame is durable, nothing is written behind or
-//! over the cut frames. A run that gets no segment *resumes* the last one instead, and overwrites the torn frame.
+//! Without such evidence, N and later frames, at most [`WRITES_IN_FLIGHT_MAX`](crate::limits::WRITES_IN_FLIGHT_MAX),
+//! were never acknowledged. They are truncated, and the next run writes N in a new segment. That frame confirms the
+//! truncation; until it is durable, nothing is written after or over the truncated frames. A run that cannot get a
+//! segment *resumes* the last one and overwrites the torn frame.
 //!
-//! Each frame names the oldest segment that is needed. These values only rise, and each is true when its frame is
-//! built, so the newest segment's value is used. Files are only overwritten if a frame in the chain has released them.
+//! Each frame records the oldest live segment. The value only increases and is correct when written, so the newest
+//! segment's is used. A file is overwritten only after a frame in the chain has released it.
 //!
-//! Recovery itself changes nothing: after a crash during it, everything is as before.
+//! Recovery modifies nothing, so a crash during it is harmless.
 
 use super::{
     frame::{self, Claim, FRAME_VERSION, FrameFault, FrameHeader},
@@ -42,22 +41,22 @@ use crate::{
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
 use std::fmt;
 
-/// State of the log after its last whole frame.
+/// The WAL's state after its last intact frame.
 #[derive(Debug)]
 pub(crate) struct Found {
-    /// Sequence of the last frame; 0 for a new log.
+    /// Sequence of the last frame; 0 for a new WAL.
     pub(crate) last: u64,
     /// Its checksum.
     pub(crate) previous: u128,
-    /// Its version, in which the log goes on; the latest for a new log.
+    /// Its format version, which the WAL keeps; the latest for a new WAL.
     pub(crate) version: u16,
-    /// The segments that hold the log, oldest first.
+    /// The live segments, oldest first.
     pub(crate) live: Vec<LiveSegment>,
     /// Files that may be overwritten at once.
     pub(crate) free: Vec<FileId>,
     /// Files that may be overwritten once the first frame of this run is durable.
     pub(crate) leaving: Vec<FileId>,
-    /// The next segment's number in the order of the log.
+    /// The next segment sequence.
     pub(crate) segment_next: u32,
     /// A file number that is not in use.
     pub(crate) file_next: u32,
@@ -67,15 +66,15 @@ pub(crate) struct Found {
     pub(crate) frames: u64,
     /// Their bytes.
     pub(crate) bytes: u64,
-    /// The last flip of the page file that a frame names as durable.
+    /// The last checkpoint that a frame records as durable.
     pub(crate) flip: u64,
-    /// Places of its frames.
+    /// The frame index.
     pub(crate) index: FrameIndex,
-    /// Acknowledged frames that are gone; empty unless the log was [salvaged](super::salvage).
+    /// Lost acknowledged frames; empty unless the WAL was [salvaged](super::salvage).
     pub(crate) gaps: Vec<Gap>,
     /// The end of the last live segment, if a run may resume there.
     pub(crate) end: Option<End>,
-    /// A leaving file that holds only a frame of the unacknowledged tail.
+    /// A file in `leaving` that holds only a frame of the unacknowledged tail.
     pub(crate) void: Option<FileId>,
 }
 
@@ -83,11 +82,11 @@ pub(crate) struct Found {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct End {
     pub(crate) offset: u64,
-    /// The number of such a start: the segment's sequence plus the runs that have resumed it, this one included.
+    /// The resuming run's incarnation: the segment sequence plus the runs that have resumed it, including this one.
     pub(crate) life: u32,
 }
 
-/// Acknowledged frames that are gone.
+/// A range of lost acknowledged frames.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// The file in which the first of them should be.
@@ -114,7 +113,7 @@ impl fmt::Display for Gap {
     }
 }
 
-/// The place of a record in the log.
+/// A record's location in the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordPlace {
     /// The segment.
@@ -123,15 +122,15 @@ pub(crate) struct RecordPlace {
     pub(crate) frame: u64,
 }
 
-/// Receives the records of the log, in order.
+/// Receives WAL records in order.
 pub(crate) trait Replay {
-    /// Announces a frame of this run, before its records.
+    /// Called for each frame, before its records.
     fn frame(&mut self, run: u64, sequence: u64);
 
-    /// Takes one record. A fault names something that this program does not know, or that is impossible.
+    /// Replays one record. Fails if it is unsupported or inconsistent.
     fn record(&mut self, at: RecordPlace, record: &RecordView<'_>) -> Result<(), ReplayFault>;
 
-    /// Announces that all frames up to this one that were not read are gone.
+    /// Reports that all unread frames up to `last` are lost.
     fn gap(&mut self, last: u64);
 }
 
@@ -150,14 +149,14 @@ impl From<RecordFault> for ReplayFault {
     }
 }
 
-/// The whole frame at the beginning of a file.
+/// The intact first frame of a file.
 #[derive(Clone, Copy, Debug)]
 struct Head {
     file: FileId,
     header: FrameHeader,
 }
 
-/// The position of the walk: the chain so far, and the place where the next frame should be.
+/// The replay cursor: the end of the chain and the next frame's expected location.
 #[derive(Clone, Copy, Debug)]
 struct Position {
     head: Head,
@@ -178,15 +177,15 @@ pub(super) struct Recovery<D: Disk, R: Runtime> {
     pub(super) files: Vec<FileId>,
     /// A number above those of all files.
     pub(super) file_next: u32,
-    /// In rising order of segments.
+    /// By ascending segment sequence.
     heads: Vec<Head>,
-    /// Places of the frames that were replayed.
+    /// Index of the replayed frames.
     pub(super) index: FrameIndex,
-    /// No start in the replayed frames had a greater number.
+    /// Upper bound on the incarnations in the replayed frames.
     pub(super) life: u32,
 }
 
-/// Reads the log of `disk` and hands its records to `replay`.
+/// Reads the WAL on `disk` and passes its records to `replay`.
 pub(crate) async fn recover<D: Disk, R: Runtime>(
     disk: &D,
     runtime: &R,
@@ -202,8 +201,7 @@ pub(crate) async fn recover<D: Disk, R: Runtime>(
     Ok(found)
 }
 
-/// Makes the last frames durable before anyone sees them. If a process was killed, and not the machine, they may still
-/// only be in a volatile cache.
+/// Syncs the last frames before they become visible. After a process crash they may be only in a volatile cache.
 pub(super) async fn make_durable<D: Disk>(disk: &D, found: &Found) -> Result<(), OpenError> {
     for segment in found.live.iter().rev().take(2) {
         disk.sync(segment.file).await?;
@@ -212,7 +210,7 @@ pub(super) async fn make_durable<D: Disk>(disk: &D, found: &Found) -> Result<(),
 }
 
 impl<D: Disk, R: Runtime> Recovery<D, R> {
-    /// Finds the files of the log.
+    /// Lists the WAL's files.
     pub(super) async fn new(
         disk: &D,
         runtime: &R,
@@ -250,7 +248,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         Ok(())
     }
 
-    /// The frame at `offset`, if there is a whole one and it belongs there.
+    /// The frame at `offset`, if it is intact and belongs there.
     async fn frame(
         &mut self,
         file: FileId,
@@ -263,7 +261,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         }
     }
 
-    /// The frame that the block at `offset` claims to hold, if it is whole, even if it does not belong there.
+    /// The frame at `offset`, if it is intact, even if misdirected.
     pub(super) async fn claimed(
         &mut self,
         file: FileId,
@@ -360,7 +358,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         Ok(found)
     }
 
-    /// The head of the oldest segment that is needed, as the newest segment names it.
+    /// The first frame of the oldest live segment, according to the newest segment.
     async fn oldest_needed(&mut self) -> Result<Option<Head>, OpenError> {
         let Some(&newest) = self.heads.last() else { return Ok(None) };
         let mut at = Position {
@@ -422,7 +420,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         header.sequence == at.sequence && chains
     }
 
-    /// The next frame, if it is whole and in its place.
+    /// The next frame, if it is intact and at its expected offset.
     async fn next_frame(&mut self, at: &Position) -> Result<Option<(FrameHeader, u128)>, OpenError> {
         if at.offset >= self.segment_bytes {
             return Ok(None);
@@ -438,7 +436,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         Ok(Some((header, checksum)))
     }
 
-    /// Passes on the records of a frame that is in its place in `file`.
+    /// Replays the records of a correctly located frame in `file`.
     pub(super) async fn replay_frame(
         &mut self,
         file: FileId,
@@ -476,7 +474,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         })
     }
 
-    /// Decides whether the chain ends here or is damaged here.
+    /// Decides whether the chain's end is a torn tail or corruption.
     async fn check_end(&mut self, at: &Position, live: &[LiveSegment]) -> Result<Option<Cut>, OpenError> {
         let corrupt = |found: String| OpenError::Corrupt {
             file: at.head.file,
@@ -510,8 +508,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         Ok((behind.whole > 0 || behind.torn).then_some(cut))
     }
 
-    /// Searches behind the end of the chain, and in the files outside it, for whole frames that name `sequence` as
-    /// durable.
+    /// Searches past the chain's end, and in files outside it, for intact frames that record `sequence` as durable.
     async fn look_for_evidence(
         &mut self,
         sequence: u64,
@@ -531,7 +528,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         Ok(behind)
     }
 
-    /// Examines something that claims to be a frame; returns how far to skip.
+    /// Examines a candidate frame; returns how far to skip.
     async fn weigh(
         &mut self,
         sequence: u64,
@@ -588,7 +585,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     }
 }
 
-/// What was found behind the end of the chain.
+/// What was found past the end of the chain.
 #[derive(Clone, Copy, Debug, Default)]
 struct Behind {
     whole: u64,

@@ -1,17 +1,15 @@
-//! Reads a log that lacks acknowledged frames: everything that is still there, in order, and the places of the gaps.
+//! Salvages a WAL that has lost acknowledged frames: replays what remains and reports the gaps.
 //!
-//! The walk of [`recovery`](super::recovery) follows a chain and ends at a damaged frame. This one first looks at every
-//! block of every file. Each segment is assigned the file that has most of its frames. Segments that no frame needs any
-//! more are left out, and with them all remains of earlier uses of the files. Then the walk goes through the segments
-//! in order. A frame of a segment is void if a later run begins with its number or a lower one.
+//! Whereas [`recovery`](super::recovery) stops at a corrupt frame, salvage first scans every block of every file. Each
+//! segment is assigned the file with most of its frames. Released segments are ignored, which excludes stale frames in
+//! recycled files. The segments are then replayed in order. A frame is void if a later run starts at or before its
+//! sequence.
 //!
-//! Frames missing between two others were acknowledged, and so were frames missing before the last one that any whole
-//! frame names as durable. The receiver of the records is told of these. A damaged frame takes no records with it if
-//! its header still shows, in all the right fields, that it had none. Frames missing behind everything known to be
-//! durable are the usual end of a log after a crash.
+//! Frames missing between two others, or up to the highest `durable` of any intact frame, were acknowledged and are
+//! reported as gaps. A corrupt frame loses no records if all relevant header fields still show that it was empty.
+//! Frames missing after everything known durable are a normal torn tail.
 //!
-//! The next run's first frame gets a number above those that are lost. So no number is used twice, and the gap is found
-//! again as long as its segments are there.
+//! The next run starts above the lost sequences, so none is reused and the gap is found again while its segments exist.
 
 use super::{
     frame::{self, FRAME_MAGIC, FrameHeader},
@@ -33,7 +31,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug)]
 struct Strand {
     file: FileId,
-    /// Header of the first whole frame.
+    /// Header of the first intact frame.
     first: FrameHeader,
     frames: u64,
 }
@@ -45,12 +43,12 @@ struct Survey {
     strands: BTreeMap<(u32, FileId), Strand>,
     /// The oldest segment that is needed.
     oldest: u32,
-    /// The highest frame that any other names as durable.
+    /// The highest frame that another records as durable.
     durable: u64,
 }
 
 impl Survey {
-    /// The strands that make up the log, by segment.
+    /// The strands that make up the WAL, by segment.
     fn log(&self) -> Vec<Strand> {
         let mut log: Vec<Strand> = Vec::new();
         for strand in self.strands.range((self.oldest, FileId::Segment(0))..).map(|(_, strand)| *strand) {
@@ -73,12 +71,12 @@ struct Walk<'a, P> {
     next: u64,
     /// The checksum of the last frame, if it is known.
     previous: Option<u128>,
-    /// The place where the next frame should be.
+    /// The next frame's expected location.
     at: (FileId, u64),
 }
 
 impl<P: Replay> Walk<'_, P> {
-    /// Notes that the frames from the next one to `last` are gone.
+    /// Records the frames from the next one to `last` as lost.
     fn miss(&mut self, last: u64) {
         let ((file, offset), first) = (self.at, self.next);
         self.found.gaps.push(Gap { file, offset, first, last, had_records: true });
@@ -89,8 +87,8 @@ impl<P: Replay> Walk<'_, P> {
     }
 }
 
-/// Reads what is left of the log of `disk` and passes its records to `replay`. All frames up to `durable` are known to
-/// have been acknowledged.
+/// Passes the remaining records of the WAL on `disk` to `replay`. Frames up to `durable` are known to have been
+/// acknowledged.
 ///
 /// # Errors
 /// The device fails, the files are not this shard's or in an unknown format, or there is no frame at all.
@@ -111,7 +109,7 @@ pub(crate) async fn salvage<D: Disk, R: Runtime>(
 }
 
 impl<D: Disk, R: Runtime> Recovery<D, R> {
-    /// Searches every block of every file for whole frames.
+    /// Scans every block of every file for intact frames.
     async fn survey(&mut self) -> Result<Survey, OpenError> {
         let mut survey = Survey::default();
         for file in self.files.clone() {
@@ -136,7 +134,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         Ok(survey)
     }
 
-    /// Replays the frames of a log from its oldest segment to its end.
+    /// Replays the WAL from its oldest segment to its end.
     async fn go_through(
         &mut self,
         survey: &Survey,
@@ -163,8 +161,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 live: Vec::new(),
                 free: Vec::new(),
                 leaving: Vec::new(),
-                // A file without a whole frame may have held a later segment, and each use of a file has a number of
-                // its own.
+                // A file without an intact frame may have held a later segment, and sequences must not be reused.
                 segment_next: newest + 1 + self.files.len() as u32,
                 file_next: self.file_next,
                 cut: None,
@@ -180,7 +177,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             previous: None,
             at: (oldest.file, 0),
         };
-        // Of the frames before its first whole one, a segment only shows that there were some.
+        // Frames before a segment's first intact one are known only to have existed.
         if oldest.first.segment != survey.oldest || oldest.first.offset > 0 {
             walk.next -= 1;
         }
@@ -214,7 +211,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         Ok(found)
     }
 
-    /// Replays the frames of a segment up to the one that is `void`; returns whether the log may continue behind it.
+    /// Replays a segment's frames up to `void`; returns whether the WAL may continue after it.
     async fn go_along<P: Replay>(
         &mut self,
         strand: &Strand,
@@ -264,7 +261,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                     // Two frames were being written, and the first of them is torn.
                     return Ok(false);
                 }
-                // If its number is right, the frame before it is not the one that it names, and counts as missing.
+                // If its sequence is right, it does not chain to the preceding frame, which therefore counts as
+                // missing.
                 walk.next = walk.next.min(header.sequence - 1);
                 walk.miss(header.sequence - 1);
             }
@@ -282,8 +280,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     }
 }
 
-/// Whether a block that is no whole frame used to be the frame with this number, and without records. Each header field
-/// about these must say so.
+/// Whether a corrupt block was the empty frame with this sequence. All relevant header fields must agree.
 fn is_empty_frame(block: &[u8], of: &FrameHeader, offset: u64, sequence: u64) -> bool {
     u32_at(block, 0) == FRAME_MAGIC
         && (u64_at(block, 32), u32_at(block, 40)) == (of.run, of.segment)

@@ -1,13 +1,12 @@
-//! The ring of segments. It tracks which file holds which part of the log, which files are free, and which is next.
+//! The WAL's segment ring: which file holds which segment, which files are free, and which is next.
 //!
-//! A segment is *live* from its opening until no record in it is needed. Frames are chained, so the live segments are
-//! always a contiguous part of the log. A partition that needs records pins their segment. A released file may only be
-//! overwritten once a frame that announces the release is durable. Otherwise a crash could destroy the old segment
-//! without a record that it was no longer needed.
+//! A segment is *live* until none of its records is needed. Frames are chained, so live segments are contiguous.
+//! Partitions pin the segments they need. A released file is overwritten only once a frame recording the release is
+//! durable; otherwise a crash could leave a segment destroyed but apparently live.
 //!
-//! A reader that follows the log may [hold](SegmentRing::hold) some segments that nobody else needs.
+//! A tailing reader may [hold](SegmentRing::hold) some otherwise unneeded segments.
 //!
-//! A pure state machine: it knows nothing of disks, of time or of what frames contain.
+//! A pure state machine, unaware of disks, time and frame contents.
 
 use super::index::{FrameIndex, FramePlace};
 use crate::limits::KEPT_PART;
@@ -20,7 +19,7 @@ const READY_FILES: usize = 2;
 /// A segment that holds needed records or is being written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LiveSegment {
-    /// Its number in the order of the log.
+    /// The segment sequence.
     pub(crate) sequence: u32,
     /// The file.
     pub(crate) file: FileId,
@@ -34,7 +33,7 @@ struct Pinned {
     pins: u32,
 }
 
-/// The place for a frame.
+/// The location assigned to a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) file: FileId,
@@ -42,16 +41,16 @@ pub(crate) struct Place {
     pub(crate) segment: u32,
 }
 
-/// The segments of one log.
+/// The segments of a WAL.
 #[derive(Debug)]
 pub(crate) struct SegmentRing {
     segment_bytes: u64,
     files_max: usize,
     /// Oldest first; frames go to the last one.
     live: VecDeque<Pinned>,
-    /// Released segments that are not written over yet, oldest first. Their content can still be read.
+    /// Released segments that are not yet overwritten and still readable, oldest first.
     past: VecDeque<LiveSegment>,
-    /// Places of frames in all these segments.
+    /// Frame index of all these segments.
     index: FrameIndex,
     /// Offset of the next frame in the last live segment.
     offset: u64,
@@ -60,22 +59,22 @@ pub(crate) struct SegmentRing {
     free: VecDeque<FileId>,
     file_next: u32,
     sequence_next: u32,
-    /// The files released since the start, and how many of them have been written over.
+    /// The files released since startup, and how many were recycled.
     released: Vec<FileId>,
     recycled: u64,
     /// The file that is being created.
     preparing: Option<FileId>,
-    /// The last attempt to create a file failed because the disk is full; it is being repeated.
+    /// File creation failed on a full disk and is being retried.
     starved: bool,
     held: Option<Held>,
 }
 
-/// Segments that stay for a reader.
+/// Segment retention for a tailing reader.
 #[derive(Clone, Copy, Debug)]
 struct Held {
     /// The oldest one that it has not read.
     from: u32,
-    /// While there are more live segments, none stays for it.
+    /// Nothing is retained while there are more live segments than this.
     live_max: usize,
 }
 
@@ -116,7 +115,7 @@ impl SegmentRing {
         self.sequence_next = self.sequence_next.max(life + 1);
     }
 
-    /// Sets the places of frames that recovery has found in the live segments.
+    /// Sets the frame index built by recovery.
     pub(crate) fn set_index(&mut self, index: FrameIndex) {
         self.index = index;
     }
@@ -136,7 +135,7 @@ impl SegmentRing {
         self.live.back().map_or(self.sequence_next, |last| last.segment.sequence)
     }
 
-    /// Keeps `segment` and everything behind it.
+    /// Pins `segment` and all later ones.
     pub(crate) fn pin(&mut self, segment: u32) {
         self.find(segment).pins += 1;
     }
@@ -155,8 +154,7 @@ impl SegmentRing {
         &mut self.live[index]
     }
 
-    /// Finds room for frame number `frame`, in a new segment if the present one has too little. `None` while no file is
-    /// ready.
+    /// Allocates space for `frame`, opening a new segment if needed. `None` while no file is ready.
     pub(crate) fn place(&mut self, frame: u64, frame_bytes: usize) -> Option<Place> {
         let frame_bytes = frame_bytes as u64;
         assert!(frame_bytes <= self.segment_bytes, "a frame fits into a segment");
@@ -187,15 +185,14 @@ impl SegmentRing {
         self.offset = self.segment_bytes;
     }
 
-    /// Forgets the content of a file that is written over, and everything before it, which is now cut off from the rest
-    /// of the log.
+    /// Forgets a recycled file's segment and all earlier ones, which are no longer contiguous with the WAL.
     fn write_over(&mut self, file: FileId) {
         if let Some(at) = self.past.iter().position(|past| past.file == file) {
             self.past.drain(..=at).next_back().into_iter().for_each(|last| self.index.forget(last.sequence));
         }
     }
 
-    /// Whether [`place`](Self::place) would find room now.
+    /// Whether [`place`](Self::place) would succeed now.
     pub(crate) fn is_ready(&self, frame_bytes: usize) -> bool {
         self.offset + frame_bytes as u64 <= self.segment_bytes || !self.free.is_empty()
     }
@@ -210,7 +207,7 @@ impl SegmentRing {
         self.preparing.filter(|_| !self.is_ready(frame_bytes))
     }
 
-    /// From now on segments stay for a reader, while there are at most `live_max` of them.
+    /// Retains segments for a tailing reader while at most `live_max` are live.
     pub(crate) fn hold(&mut self, live_max: usize) {
         self.held = Some(Held { from: 0, live_max });
     }
@@ -225,7 +222,7 @@ impl SegmentRing {
         self.live.len() > 1 && self.live[0].pins == 0 && !self.is_held()
     }
 
-    /// Whether the oldest segment stays for the reader. On a full disk none does.
+    /// Whether the oldest segment is retained for the reader. Never on a full disk.
     fn is_held(&self) -> bool {
         let is_in_time = |held: Held| {
             self.live.len() <= held.live_max && self.live[0].segment.sequence >= held.from && !self.starved
@@ -233,7 +230,7 @@ impl SegmentRing {
         self.held.is_some_and(is_in_time)
     }
 
-    /// Releases the segments that nobody needs, announced by `frame`, and returns the oldest one kept.
+    /// Releases unneeded segments as of `frame`, and returns the oldest one kept.
     pub(crate) fn release(&mut self, frame: u64) -> u32 {
         while self.can_release() {
             let gone = self.live.pop_front().expect("there are two");
@@ -243,7 +240,7 @@ impl SegmentRing {
         self.live[0].segment.sequence
     }
 
-    /// Notes that everything up to `frame` is durable: the files released by these frames may be overwritten.
+    /// Marks frames up to `frame` as durable, so the files they released may be overwritten.
     pub(crate) fn durable(&mut self, frame: u64) {
         while self.leaving.front().is_some_and(|&(released_by, _)| released_by <= frame) {
             let (_, file) = self.leaving.pop_front().expect("there is one");
@@ -264,7 +261,7 @@ impl SegmentRing {
         self.preparing
     }
 
-    /// Notes that the file was created.
+    /// Records that the file was created.
     pub(crate) fn prepared(&mut self, file: FileId) {
         let wanted = self.preparing.take();
         assert_eq!(wanted, Some(file), "only a wanted file is made");
@@ -272,14 +269,14 @@ impl SegmentRing {
         self.free.push_back(file);
     }
 
-    /// Notes that the file could not be created; another attempt will follow.
+    /// Records that file creation failed; it will be retried.
     pub(crate) fn preparation_failed(&mut self) {
         self.starved = true;
     }
 
-    /// Whether frames of these sizes can be written one after the other, leaving `reserve` bytes in the last segment or
-    /// a whole segment behind it. Files still to be created or freed count too: the frames wait for them. `kept` of the
-    /// existing files are not used.
+    /// Whether frames of these sizes fit in sequence, leaving `reserve` bytes in the last segment or a whole further
+    /// segment. Files not yet created or freed count, since frames can wait for them. `kept` existing files are
+    /// excluded.
     pub(crate) fn has_room(&self, frames: impl Iterator<Item = usize>, reserve: usize, kept: usize) -> bool {
         let to_make = self.files_max().saturating_sub(self.files() - usize::from(self.preparing.is_some()));
         let mut segments = self.free.len() + self.leaving.len() + to_make;
@@ -298,7 +295,7 @@ impl SegmentRing {
         segments > kept || left >= reserve as u64
     }
 
-    /// Whether the disk has no room for another file.
+    /// Whether the disk is too full for another file.
     pub(crate) fn is_starved(&self) -> bool {
         self.starved
     }
@@ -308,17 +305,17 @@ impl SegmentRing {
         self.live.len() + self.leaving.len() + self.free.len() + usize::from(self.preparing.is_some())
     }
 
-    /// Bytes of the segments that hold the log, including those that may not be overwritten yet.
+    /// Bytes in live segments and in released ones that cannot be overwritten yet.
     pub(crate) fn bytes_used(&self) -> u64 {
         (self.live.len() + self.leaving.len()) as u64 * self.segment_bytes
     }
 
-    /// The oldest segment that holds the log; `None` before the first frame.
+    /// The oldest live segment; `None` before the first frame.
     pub(crate) fn oldest(&self) -> Option<u32> {
         self.live.front().map(|live| live.segment.sequence)
     }
 
-    /// Whether only the part is left that is reserved for partitions below their share.
+    /// Whether only the reserve for partitions within their share is left.
     pub(crate) fn is_nearly_full(&self) -> bool {
         let used = (self.live.len() + self.leaving.len()) as u64;
         used * KEPT_PART > (KEPT_PART - 1) * self.files_max as u64
@@ -329,34 +326,34 @@ impl SegmentRing {
         if self.starved { self.files() - usize::from(self.preparing.is_some()) } else { self.files_max }
     }
 
-    /// Lets the log have one segment more, beyond its budget.
+    /// Allows one segment beyond the budget.
     pub(crate) fn exceed(&mut self) {
         self.files_max += 1;
     }
 
-    /// Number of times that a segment was written over since the start.
+    /// Segments recycled since startup.
     pub(crate) fn recycled(&self) -> u64 {
         self.recycled
     }
 
-    /// The readable segments, oldest first: those that hold the log, and earlier ones as far as they still exist.
+    /// The readable segments, oldest first, including released ones not yet overwritten.
     pub(crate) fn readable(&self) -> impl Iterator<Item = LiveSegment> {
         self.past.iter().copied().chain(self.live())
     }
 
-    /// Places of frames.
+    /// The frame index.
     pub(crate) fn index(&self) -> &FrameIndex {
         &self.index
     }
 
-    /// Approximate length of the log in bytes from a frame on; `None` if the frame is gone.
+    /// Approximate WAL bytes from `frame` on; `None` if it is gone.
     pub(crate) fn bytes_from(&self, frame: u64) -> Option<u64> {
         let place = self.index.before(frame)?;
         let segments = u64::from(self.current().checked_sub(place.segment)?);
         Some((segments * self.segment_bytes + self.offset).saturating_sub(place.offset))
     }
 
-    /// The segments that hold the log, oldest first.
+    /// The live segments, oldest first.
     pub(crate) fn live(&self) -> impl Iterator<Item = LiveSegment> {
         self.live.iter().map(|live| live.segment)
     }
@@ -429,7 +426,7 @@ mod tests {
         assert!(room(&ring, &[32_768]));
     }
 
-    /// Puts a whole segment behind the others.
+    /// Appends a full segment.
     fn fill(ring: &mut SegmentRing, frame: u64) {
         if let Some(file) = ring.wanted() {
             ring.prepared(file);

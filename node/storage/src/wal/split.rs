@@ -1,4 +1,4 @@
-//! The payload of a split's record: where a partition is cut, and what takes its place.
+//! The payload of a split record: the split key and the two children.
 //!
 //! ```text
 //! offset  bytes  field

@@ -1,9 +1,8 @@
-//! The task that writes the log: group commit without a timer.
+//! The WAL writer task: group commit without a timer.
 //!
-//! An append wakes the task. It runs when the core has handled the other tasks that are ready, so
-//! everything that arrives in one turn of the event loop shares a frame. While the maximum number of frames
-//! is being written, records gather in the next one. So the device's latency determines how much a busy log
-//! batches. The only timer is the one that covers the last frame of an idle log.
+//! An append wakes the task, which runs after the other ready tasks, so all records from one event loop turn share a
+//! frame. While the maximum number of frames is in flight, records accumulate in the next, so device latency sets the
+//! batch size. The only timer is for the empty frame that covers an idle WAL's last frame.
 
 use super::log::{Log, Write};
 use crate::{error::WalFailed, mistakes};
@@ -43,7 +42,7 @@ pub(crate) async fn run<D: Disk, R: Runtime>(disk: D, runtime: R, log: Rc<RefCel
             }
             let (now_ns, wanted_ns) = (runtime.now_ns(), log.borrow().idle_at_ns());
             if wanted_ns <= now_ns {
-                // The timer is due but something else is under way, so the log is not idle.
+                // The timer fired, but other work is in flight, so the WAL is not idle.
                 log.borrow_mut().postpone_idle(now_ns);
             } else if poll_timer(&mut timer, &mut timer_at_ns, wanted_ns, now_ns, sleep, context).is_pending()
             {
@@ -114,7 +113,7 @@ fn poll_timer<F: Future<Output = ()>>(
     Poll::Ready(())
 }
 
-/// Creates the next segment file in the background, if there is none. If records wait for it, that is done in a hurry.
+/// Preallocates the next segment file in the background, unpaced if records are waiting for it.
 fn prepare_segment<D: Disk, R: Runtime>(disk: &D, runtime: &R, log: &Rc<RefCell<Log<D>>>) {
     let wanted = log.borrow_mut().wanted_file();
     if let Some(file) = wanted {

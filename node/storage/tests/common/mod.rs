@@ -1,4 +1,4 @@
-//! Shared helpers for the tests of the log: a small configuration, entries, and reading everything back.
+//! Shared test helpers: a small configuration, entries, and reading everything back.
 
 pub mod mutant;
 
@@ -53,7 +53,7 @@ pub fn config() -> EngineConfig {
     }
 }
 
-/// The same with a log of no more than four segments.
+/// The same with a WAL of at most four segments.
 pub fn short_log() -> EngineConfig {
     let mut config = config();
     config.wal.wal_bytes_max = 4 * config.wal.segment_bytes;
@@ -80,7 +80,7 @@ pub fn entry(slot: u64, operations: Vec<Operation>) -> Entry {
 
 /// Frequent operations of the tests on an engine, each in one call.
 pub trait Appends {
-    /// Appends an entry behind the last one, if it is let in.
+    /// Appends the next entry, if admitted.
     fn append_next(&self, id: PartitionId, entry: Entry) -> Result<Durable, Refused>;
 
     /// Applies up to a slot.
@@ -127,7 +127,7 @@ fn started_on(disk: &MemoryDisk, config: EngineConfig) -> (TestRuntime, TestEngi
     (runtime, engine)
 }
 
-/// Closes an engine and opens what its disk has kept; yields the first partition too, as it was found.
+/// Closes and reopens an engine; also returns the first recovered partition.
 pub fn restarted(
     runtime: &TestRuntime,
     disk: &MemoryDisk,
@@ -150,7 +150,7 @@ pub fn restarted_with(
     (runtime, disk, engine, recovery.partitions.remove(0))
 }
 
-/// Whether a checkpoint or a flip is due.
+/// Whether a flush or checkpoint commit is due.
 pub fn is_due(engine: &TestEngine) -> bool {
     let mut due = pin!(engine.checkpoints_due());
     due.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()

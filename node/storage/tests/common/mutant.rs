@@ -1,8 +1,7 @@
-//! A disk that leaves out one step on which durability depends. A test that does not notice this proves
-//! nothing.
+//! A disk that omits one durability step, to verify that tests catch it.
 //!
-//! The tests of the superblock's copies leave out the flush between the two pairs. The flush behind the
-//! second pair guards against damage, not against crashes: the next flip's first flush covers it.
+//! The superblock tests omit the sync between the two pairs. The sync after the second pair guards against corruption,
+//! not crashes: the next commit's first sync covers it.
 
 use evenkeel_host::{
     BLOCK_BYTES, Disk, DiskError, FileId,
@@ -15,12 +14,12 @@ use std::{cell::Cell, future::Future, pin::Pin, rc::Rc};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
     Nothing,
-    /// The flushes behind pages and behind the inventory. Those behind pages alone only pace the device:
-    /// the inventory's flush covers them.
+    /// The syncs after pages and after the manifest. The former alone only pace the device, since the manifest's sync
+    /// covers them.
     InventoryFlush,
     /// The second pair itself.
     SecondPair,
-    /// All flushes.
+    /// All syncs.
     EveryFlush,
 }
 

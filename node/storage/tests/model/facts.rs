@@ -3,10 +3,10 @@
 use evenkeel_model::{Generation, PartitionId, Slot};
 use std::collections::BTreeMap;
 
-/// What separates an owner's description from the slot at which it wrote a state down.
+/// Separates the description from the slot in a caller state.
 pub const SLOT: &str = " slot ";
 
-/// A fact: a record of the log, or something that a flip has made durable.
+/// A fact: a WAL record, or a change made durable by a checkpoint.
 #[derive(Clone, Debug)]
 pub enum Fact {
     Created(PartitionId, Generation),
@@ -18,7 +18,7 @@ pub enum Fact {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModelPartition {
-    /// The owner's description. That of a child ends with that of its parent.
+    /// The caller's description. A child's ends with its parent's.
     pub meta: Vec<u8>,
     pub generation: Generation,
     pub last_slot: Slot,
@@ -31,7 +31,7 @@ impl ModelPartition {
         ModelPartition { meta, generation, last_slot: Slot(0), items: BTreeMap::new() }
     }
 
-    /// The partitions that a split at `key` makes of this one.
+    /// The children of a split at `key`.
     pub fn split(
         &self,
         key: &[u8],
@@ -47,7 +47,7 @@ impl ModelPartition {
         })
     }
 
-    /// Whether an owner of this partition, or of one that it comes from, has written this state.
+    /// Whether this state was written for this partition or an ancestor.
     pub fn knows(&self, state: &[u8]) -> bool {
         let text = String::from_utf8_lossy(state);
         let owner = text.split(SLOT).next().expect("there is a first part");

@@ -1,4 +1,4 @@
-//! Bulk loads in the middle of everything else: of new partitions, and of new content for existing ones.
+//! Bulk loads and snapshot installs, interleaved with other operations.
 
 use super::{
     facts::{Fact, ModelPartition},
@@ -55,7 +55,7 @@ impl World {
         }
     }
 
-    /// Replaces the content of a partition, as of a slot behind those applied.
+    /// Installs a snapshot at a slot after the applied one.
     pub fn install(&mut self, id: PartitionId) -> Result<(), End> {
         let Some(known) = self.newest.get(&id).cloned() else { return Ok(()) };
         if self.is_stopped() || !self.write_everything() {
@@ -65,7 +65,7 @@ impl World {
         let slot = Slot((applied.0 + self.random.below(end.0 - applied.0 + 4)).max(1));
         let continued = self.engine().position(id, slot).filter(|_| self.random.once_in(2));
         let (content, base) = match continued {
-            // Entries of the log behind the base stay.
+            // Entries after the base are kept.
             Some(base) => (self.at_slot(id, slot), base),
             None => {
                 let items = self.some_items(known.generation).into_iter().collect();

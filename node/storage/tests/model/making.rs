@@ -1,5 +1,5 @@
-//! Changes that a flip makes durable, beside the log. A change runs to its end or up to a crash, which leaves nothing
-//! or all of it.
+//! Changes that bypass the WAL and are made durable by a checkpoint. Each runs to completion or crashes, and must be
+//! atomic.
 
 use super::{
     facts::Fact,
@@ -18,7 +18,7 @@ pub fn key(number: u64) -> Vec<u8> {
     format!("k{number}").into_bytes()
 }
 
-/// Longer than the log needs to write everything appended.
+/// Long enough for the WAL to write all appends.
 const WRITTEN_WITHIN: Duration = Duration::from_millis(40);
 
 /// The outcome.
@@ -82,7 +82,7 @@ impl World {
         }
     }
 
-    /// Crashes some way into the change.
+    /// Crashes partway through the change.
     fn cut(&mut self, fact: Option<Fact>) -> Result<(), End> {
         for _ in 0..self.random.below(24) {
             self.runtime.run_ready();
@@ -94,14 +94,14 @@ impl World {
         self.crash()
     }
 
-    /// Whether this failure of a merge is allowed: because of the weather, or because another merge is under way.
+    /// Whether the fault profile or a concurrent flush explains this flush failure.
     pub fn may_fail(&self, error: &CheckpointError) -> bool {
         let is_busy = matches!(error, CheckpointError::UnderWay { .. } | CheckpointError::Pinned(_));
         is_busy || is_excused(self.weather, error)
     }
 
-    /// Waits until everything appended is written. Changes that write nothing to the log must come after it. Returns
-    /// whether this succeeded.
+    /// Waits for all appends to be written; returns whether they were. Changes that bypass the WAL must come after
+    /// this.
     pub fn write_everything(&mut self) -> bool {
         self.runtime.pass(&self.disk, WRITTEN_WITHIN);
         *self.acknowledged.borrow() == self.facts.len() && !self.is_stopped()

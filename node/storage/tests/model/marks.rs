@@ -1,4 +1,4 @@
-//! Marks in the middle of everything else: a merge that ends at a mark has exactly the content of its slot.
+//! Consistency points interleaved with other operations: a flush that ends at one has exactly that slot's data.
 
 use super::{
     facts::ModelPartition,
@@ -15,7 +15,7 @@ fn content_hash(partition: &ModelPartition) -> u128 {
 }
 
 impl World {
-    /// Makes the next merge of a partition end with what is applied now.
+    /// Sets a consistency point at the applied slot.
     pub fn mark(&mut self, id: PartitionId) {
         let Some(generation) = self.newest.get(&id).map(|partition| partition.generation) else { return };
         if self.engine().mark(id, &self.state(id)).is_err() {
@@ -28,7 +28,7 @@ impl World {
         self.marks.insert(id, (generation, Mark { slot, content_hash }));
     }
 
-    /// Compares the results of merges that have ended at marks with the content of the partitions there.
+    /// Checks flushed consistency points against the model.
     pub fn compare_marks(&mut self) -> Result<(), End> {
         let engine = self.engine();
         let ended = |(id, (generation, mark)): (&PartitionId, &(_, Mark))| {

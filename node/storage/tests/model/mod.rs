@@ -33,7 +33,7 @@ use world::run;
 const SEEDS: u64 = 1_000;
 const SEEDS_LONG: u64 = 100_000;
 
-/// Plays a run; a panic counts as a failure like others.
+/// Runs one seed, treating a panic as a failure.
 fn caught(seed: u64, weather: Weather, mistakes: &'static [Mistake]) -> Result<Sightings, String> {
     panic::catch_unwind(|| run(seed, weather, mistakes)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -41,7 +41,7 @@ fn caught(seed: u64, weather: Weather, mistakes: &'static [Mistake]) -> Result<S
     })
 }
 
-/// Plays the seeds on all cores; returns what they saw, and those that failed.
+/// Runs the seeds on all cores; returns coverage counts and failures.
 fn play(seeds: Range<u64>) -> (Sightings, Vec<String>) {
     let next = AtomicU64::new(seeds.start);
     let all = Mutex::new((Sightings::default(), Vec::new()));

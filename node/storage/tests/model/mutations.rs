@@ -1,4 +1,4 @@
-//! Tests of the model itself: with any one promise of the formats switched off, it must soon fail.
+//! Mutation tests: the model must quickly catch any disabled format guarantee.
 
 use super::{caught, weather::Weather};
 use evenkeel_host::Mistake;
@@ -8,10 +8,10 @@ use evenkeel_storage::mistakes::{
     SUPERBLOCK_FIRST,
 };
 
-/// Number of seeds within which each mistake must be noticed.
+/// Number of seeds within which each mutant must be caught.
 const NOTICED_WITHIN: u64 = 100;
 
-/// Number of seeds until the first failure, in weather in which nothing may be reported.
+/// Number of seeds until the first failure, under a fault profile that permits no corruption reports.
 fn noticed(weather: Weather, mistakes: &'static [Mistake]) -> Option<(u64, String)> {
     (0..NOTICED_WITHIN).find_map(|seed| Some((seed + 1, caught(seed, weather, mistakes).err()?)))
 }

@@ -1,6 +1,5 @@
-//! Salvages logs that do not open, and checks the result against the model. A partition that the salvage takes for
-//! whole must match some of the records, including all acknowledged ones. And no partition may be missing without a
-//! report.
+//! Salvages WALs that fail to open and checks the result against the model. A partition considered intact must match a
+//! prefix of the records that includes all acknowledged ones, and none may go missing unreported.
 
 use super::{
     common::*,
@@ -27,7 +26,7 @@ impl World {
         candidates
     }
 
-    /// Salvages a copy of a disk whose log does not open.
+    /// Salvages a copy of a disk whose WAL fails to open.
     pub fn salvage(
         &mut self,
         disk: &MemoryDisk,

@@ -1,15 +1,15 @@
-//! Counts how often things happened: a test that never saw one of them proves little.
+//! Coverage counters: a test that never hit one of these events proves little.
 
 use evenkeel_host::memory::FaultCounts;
 use std::ops::AddAssign;
 
 macro_rules! sightings {
     ($($name:ident),*; faults: $($fault:ident),*) => {
-        /// What happened in a run, or in many.
+        /// Event counts of one or more runs.
         #[derive(Clone, Copy, Debug, Default)]
         pub struct Sightings {
             $(pub $name: u64,)*
-            /// What the disk did.
+            /// Injected disk faults.
             pub faults: FaultCounts,
         }
 
@@ -42,7 +42,7 @@ sightings! {
 }
 
 impl Sightings {
-    /// Whether this one run reused segments of the log, merged, flipped and evicted.
+    /// Whether this run recycled segments, flushed, committed checkpoints and evicted pages.
     pub fn saw_everything(&self) -> bool {
         [self.wraps, self.merges, self.flips, self.evictions].iter().all(|count| *count > 0)
     }

@@ -1,5 +1,5 @@
-//! Splits in the middle of everything else, also of halves that still share everything. Each is a record of the log like
-//! others. What it leaves whole on disk is cut in the background.
+//! Splits interleaved with other operations, including splits of children that still share a tree. Each is an ordinary
+//! WAL record; physical splits run in the background.
 
 use super::{
     common::Appends,
@@ -44,13 +44,13 @@ impl World {
             u64::from(engine.uncut().iter().any(|uncut| uncut.parts.len() > 2));
         self.applied.remove(&parent);
         self.applied.extend(children.each_ref().map(|(id, child)| (*id, child.last_slot)));
-        // Until they are cut, their counts are estimates.
+        // Until the physical split, their counts are estimates.
         self.checkpointed.extend([left, right]);
         self.keys.extend([(generations[0], low.to_vec()), (generations[1], high.to_vec())]);
         self.learned(Fact::Made(Some(parent), children.to_vec()), durable);
     }
 
-    /// Begins to cut all that splits have left whole, which goes on while other things happen.
+    /// Starts all pending physical splits in the background.
     pub fn cut_wholes(&mut self) {
         for Uncut { parent, parts } in self.engine().uncut() {
             let states: Vec<Rc<[u8]>> = parts.into_iter().map(|part| Rc::from(self.state(part))).collect();

@@ -1,4 +1,4 @@
-//! The faults that the disk causes during a run, and the failures that they explain.
+//! Disk fault profiles, and the failures that each explains.
 
 use evenkeel_host::memory::{CERTAIN_PPM, Faults};
 use evenkeel_storage::{
@@ -6,25 +6,23 @@ use evenkeel_storage::{
     space::{PageError, SpaceError},
 };
 
-/// What goes wrong in a run beside crashes.
+/// A run's fault profile, in addition to crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Weather {
     /// Nothing. Everything acknowledged is found, and nothing is reported.
     Calm,
-    /// Reads, writes and flushes fail, and space runs out. Once the engine is opened again, the same holds as in calm
-    /// weather.
+    /// Reads, writes and syncs fail, and space runs out. After a reopen, the guarantees of `Calm` hold.
     Errors,
-    /// Writes are silently lost or go elsewhere, and bits change. All of this is repaired or reported.
+    /// Lost and misdirected writes and bit rot. All must be repaired or reported.
     Damage,
-    /// Only crashes, in quick succession, over a log with few writes, so that each start finds what the one before has
-    /// left.
+    /// Only crashes, in quick succession with few writes, so each recovery sees the previous one's leftovers.
     Storm,
     /// The device claims to have flushed but has not. Only used to check that the model notices.
     Lies,
 }
 
 impl Weather {
-    /// The weather of a seed.
+    /// The fault profile of a seed.
     pub fn of(seed: u64) -> Weather {
         match seed % 4 {
             0 | 1 => Weather::Calm,
@@ -56,7 +54,7 @@ impl Weather {
     }
 }
 
-/// Whether this weather explains such a failure of a checkpoint, a flip or a split.
+/// Whether the fault profile explains this failure of a flush, commit or split.
 pub fn is_excused(weather: Weather, error: &CheckpointError) -> bool {
     match error {
         CheckpointError::Tree(TreeError::Page(PageError::Corrupt { .. })) => weather == Weather::Damage,

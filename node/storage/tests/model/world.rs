@@ -30,8 +30,8 @@ use std::{
 const STEPS: u64 = 500;
 /// Minimum number of crashes in a run.
 const CRASHES: u64 = 5;
-/// Longer than an idle log needs to cover its last frame and then to rewrite the covering one: the disk may
-/// have lost both.
+/// Long enough for an idle WAL to write its covering frame and then rewrite it: the disk may have lost both it and the
+/// covered frame.
 const COVERED_WITHIN: Duration = Duration::from_millis(1_100);
 /// Partitions that exist now and then; two of the ids are kept for the results of splits.
 pub const PARTITIONS: [PartitionId; 5] =
@@ -40,9 +40,9 @@ pub const PARTITIONS: [PartitionId; 5] =
 /// Why a run ended before its last step.
 #[derive(Debug)]
 pub enum End {
-    /// Damage was found and reported when the engine opened: the run cannot go on.
+    /// Corruption was reported on open, so the run cannot continue.
     Reported,
-    /// A promise was broken.
+    /// An invariant was violated.
     Broken(String),
 }
 
@@ -58,7 +58,7 @@ pub struct World {
     pub disk: MemoryDisk,
     pub runtime: TestRuntime,
     engine: Option<TestEngine>,
-    /// Content of the log when it was opened.
+    /// The recovered state at open.
     pub base: Model,
     /// Everything appended since, in order.
     pub facts: Vec<Fact>,
@@ -70,15 +70,15 @@ pub struct World {
     pins: Vec<(TestPinned, ModelPartition)>,
     /// Partitions that may have a tree.
     pub checkpointed: BTreeSet<PartitionId>,
-    /// The log was full before its last frames were covered, so damage to them goes unnoticed.
+    /// The WAL filled before its last frames were covered, so their corruption is undetectable.
     is_uncovered: bool,
-    /// The newest mark of each partition, with its generation, until a merge has ended there.
+    /// Each partition's newest unflushed consistency point, with its generation.
     pub marks: BTreeMap<PartitionId, (Generation, Mark)>,
     /// The keys that the children of splits may have, in order.
     pub keys: BTreeMap<Generation, Vec<Vec<u8>>>,
-    /// Number of successful merges and flips.
+    /// Number of successful flushes and checkpoint commits.
     merges: Rc<RefCell<(u64, u64)>>,
-    /// Number of partitions cut after a split.
+    /// Number of physical splits.
     pub cuts: Rc<Cell<u64>>,
     generation: u32,
     pub sightings: Sightings,
@@ -130,7 +130,7 @@ impl World {
         }
     }
 
-    /// Accepts a failure that this weather explains; any other breaks the run.
+    /// Accepts a failure that the fault profile explains; any other fails the run.
     fn excuse(&mut self, error: &TreeError) -> Result<(), End> {
         let is_explained = match error {
             TreeError::Page(PageError::Disk(_)) => self.weather == Weather::Errors,
@@ -223,7 +223,7 @@ impl World {
         Ok(())
     }
 
-    /// Notes a record in the log, and its acknowledgement when that comes.
+    /// Adds a WAL record to the model and tracks its acknowledgement.
     pub fn learned<E: std::fmt::Debug>(
         &mut self,
         fact: Fact,
@@ -308,7 +308,7 @@ impl World {
         Generation(self.generation)
     }
 
-    /// Content of a partition, in its present life, once `slot` is applied.
+    /// The data of a partition's current incarnation once `slot` is applied.
     pub fn at_slot(&self, id: PartitionId, slot: Slot) -> ModelPartition {
         let generation = self.newest[&id].generation;
         let mut partition = self.base.get(&id).filter(|known| known.generation == generation).cloned();
@@ -348,7 +348,7 @@ impl World {
             Err(error) => return Err(broken(error)),
         }
         if !self.checkpointed.contains(&id) {
-            // The effect of a table on the counts of its tree is an estimate.
+            // The memtable's effect on the tree's counts is an estimate.
             let sizes = expected.iter().map(|(_, image)| evenkeel_model::item::stored_item_bytes(image));
             let counts = engine.counts(id);
             assert_eq!((counts.items, counts.bytes), (expected.len() as u64, sizes.sum::<u64>()));
@@ -365,14 +365,14 @@ impl World {
         }
     }
 
-    /// The owner's state of a partition at this moment.
+    /// The caller's current state for a partition.
     pub fn state(&self, id: PartitionId) -> Vec<u8> {
         let mut state = self.newest[&id].meta.clone();
         state.extend(format!("{SLOT}{}", self.applied[&id]).bytes());
         state
     }
 
-    /// Begins a checkpoint, which goes on while other things happen. What a split has left whole is cut first.
+    /// Starts a background checkpoint, after any pending physical splits.
     fn checkpoint(&mut self, id: PartitionId) {
         self.cut_wholes();
         if !self.newest.contains_key(&id) {
@@ -457,11 +457,10 @@ impl World {
         self.restart()
     }
 
-    /// Notes what an engine can tell before it is closed.
+    /// Collects an engine's statistics before it is closed.
     fn before_the_end(&mut self) {
         if self.weather == Weather::Damage {
-            // The last frame cannot be told from one that was never acknowledged, unless a frame behind it
-            // confirms it.
+            // The last frame is indistinguishable from an unacknowledged one unless a later frame confirms it.
             self.disk.set_faults(Weather::Calm.faults(self.seed));
             self.runtime.pass(&self.disk, COVERED_WITHIN);
         }
@@ -504,7 +503,7 @@ impl World {
         self.restart()
     }
 
-    /// Changes one byte in a copy of a closed log: either this is reported, or nothing is lost.
+    /// Corrupts one byte in a copy of a closed WAL: either it is reported or nothing is lost.
     fn damage_one_byte(&mut self) -> Result<(), End> {
         let disk = self.disk.cut_power(|_, _, _| false);
         let files = disk.file_ids();
@@ -596,7 +595,7 @@ impl World {
         Ok(())
     }
 
-    /// Plays all steps, with at least the required number of crashes.
+    /// Runs all steps, with at least the required number of crashes.
     fn play(&mut self) -> Result<(), End> {
         self.open()?;
         for _ in 0..STEPS {
@@ -636,7 +635,7 @@ pub fn read_back(
     Ok((id, found))
 }
 
-/// The future of a record, unless the log refused it at once.
+/// A record's future, unless the WAL rejected it immediately.
 fn not_refused<F: Future<Output = Result<(), PartitionError>>>(
     future: F,
 ) -> Option<impl Future<Output = Result<(), PartitionError>>> {
@@ -649,7 +648,7 @@ fn not_refused<F: Future<Output = Result<(), PartitionError>>>(
     }
 }
 
-/// Plays one run; returns what it saw, or which promise was broken.
+/// Runs one seed; returns its coverage counts or the violated invariant.
 pub fn run(seed: u64, weather: Weather, mistakes: &'static [Mistake]) -> Result<Sightings, String> {
     let mut world = World::new(seed, weather, mistakes);
     match world.play() {

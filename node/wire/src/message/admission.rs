@@ -1,50 +1,50 @@
-//! How the throughput of tables is shared among those who take requests.
+//! Messages of global admission control, which divides table throughput into quotas.
 
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::Rates;
 use evenkeel_model::units::Usage;
 use rkyv::{Archive, Serialize};
 
-/// Tells the leader of the catalogue how much of the throughput of tables was used, and asks for the next share. A
-/// worker of a router says it twice a second, and so does a core whose clients pass no router, whatever they have done.
+/// Reports table usage to the catalogue's leader and requests the next quotas. Router workers, and cores that serve
+/// native clients, send it twice per second regardless of load.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct TakeShares {
-    /// Who asks, drawn at random when it started.
+    /// The caller's random id, chosen at startup.
     pub asker: u64,
     /// The tables that have a limit and were used lately.
     pub tables: Vec<TableUse>,
 }
 
-/// How one asker has used a table.
+/// One caller's usage of a table.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableUse {
     /// The table.
     pub table: TableId,
     /// The version of its settings from which the limit is taken.
     pub version: u64,
-    /// What the whole table may use in a second.
+    /// The whole table's limit, per second.
     pub limit: Rates,
-    /// What the asker has used since it asked last.
+    /// Units used since the caller's last request.
     pub used: Usage,
-    /// What it has refused since then.
+    /// Units throttled since then.
     pub refused: Usage,
-    /// What it may use in a second at the moment.
+    /// Its current quota, per second.
     pub share: Usage,
 }
 
-/// The answer to [`TakeShares`]. A share lasts until the next one, however long that takes.
+/// The response to [`TakeShares`]. A quota stays valid until the next one arrives.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Shares {
-    /// The shares in the tables that were named.
+    /// The quotas for the requested tables.
     pub tables: Vec<TableShare>,
 }
 
-/// What one asker may use of a table.
+/// One caller's quota for a table.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableShare {
     /// The table.
     pub table: TableId,
-    /// What the asker may use in a second.
+    /// The quota, per second.
     pub share: Usage,
 }
 

@@ -1,5 +1,4 @@
-//! Changes of items on their way: from a partition to the partitions of its global indexes, and to readers of its stream.
-//! Also requests that only local indexes need.
+//! Change feed messages: from a partition to its global indexes and to stream readers. Also local index requests.
 
 use super::{Range, Row};
 use evenkeel_model::changes::Turn;
@@ -7,8 +6,8 @@ use evenkeel_model::{Generation, PartitionId, Slot, TableId};
 use rkyv::with::{InlineAsBox, Map};
 use rkyv::{Archive, Serialize};
 
-/// Gives a partition of a global index the rows that follow from a feed's changes behind `after`. It takes them only if that
-/// is the last slot that it has from the feed. In any case [`ChangesTaken`] says which one that is now.
+/// Sends a global index partition the row updates for a feed's changes after `after`. They are applied only if that
+/// matches the partition's cursor. [`ChangesTaken`] always returns the current cursor.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct TakeChanges<'a> {
     /// The partition.
@@ -17,26 +16,26 @@ pub struct TakeChanges<'a> {
     pub generation: Generation,
     /// The feed.
     pub feed: u64,
-    /// The slot behind which the changes begin.
+    /// The slot before the first change.
     pub after: Slot,
     /// The slot of the last one.
     pub upto: Slot,
-    /// What becomes of rows, each key once.
+    /// The row updates, one per key.
     pub rows: Vec<IndexRow<'a>>,
 }
 
-/// What becomes of a row of an index.
+/// An update of one index row.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct IndexRow<'a> {
     /// Its encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
-    /// The row, as `model::encode_item` made it; nothing if there is none any more.
+    /// The row, encoded by `model::encode_item`; `None` deletes it.
     #[rkyv(with = Map<InlineAsBox>)]
     pub item: Option<&'a [u8]>,
 }
 
-/// The answer to [`TakeChanges`].
+/// The response to [`TakeChanges`].
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct ChangesTaken {
     /// The last slot of the feed that the partition has, durably.
@@ -52,7 +51,7 @@ pub struct AskFeed {
     pub generation: Generation,
 }
 
-/// The answer to [`AskFeed`].
+/// The response to [`AskFeed`].
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeedState {
     /// The feed.
@@ -61,35 +60,35 @@ pub struct FeedState {
     pub lower: Vec<u8>,
     /// The slot of its last change.
     pub end: Slot,
-    /// What global indexes have of it.
+    /// The progress of each global index.
     pub sent: Vec<SentState>,
     /// The shards of the table's stream that can be read there, oldest first.
     pub shards: Vec<ShardState>,
 }
 
-/// What a global index has of a feed.
+/// A global index's progress in a feed.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SentState {
     /// The index: its hidden table.
     pub index: TableId,
     /// The last slot that it has.
     pub upto: Slot,
-    /// Whether it has the items that were there before it.
+    /// Whether its backfill is complete.
     pub is_filled: bool,
 }
 
 /// A shard of a stream.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardState {
-    /// The partition that has made its records.
+    /// The partition that wrote its records.
     pub partition: PartitionId,
-    /// The one whose split has made that partition, if there were records before.
+    /// The parent partition, if it had records.
     pub parent: Option<PartitionId>,
-    /// The records stand behind this slot.
+    /// Its records follow this slot.
     pub begins: Slot,
-    /// The slot behind which there are none, if the partition was split.
+    /// Its last slot, if the partition was split.
     pub ends: Option<Slot>,
-    /// When the first one may have been made, in milliseconds since the Unix epoch.
+    /// The earliest possible record time, in Unix milliseconds.
     pub began_ms: u64,
 }
 
@@ -102,28 +101,28 @@ pub struct ReadChanges {
     pub generation: Generation,
     /// The version of the table's row that switched the stream on.
     pub stream: u64,
-    /// The first one that is wanted.
+    /// The first record to read.
     pub from: Turn,
-    /// The slot behind the last record of the shard, if it has one.
+    /// The slot after the shard's last record, if it has ended.
     pub before: Option<Slot>,
-    /// Most records wanted.
+    /// Maximum number of records.
     pub records_max: u32,
-    /// Most data wanted, by the memory that records take.
+    /// Maximum in-memory size of the records.
     pub bytes_max: u32,
 }
 
-/// The answer to [`ReadChanges`].
+/// The response to [`ReadChanges`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Changes<'a> {
-    /// Where to go on; nothing if the shard has ended.
+    /// The position to resume from; `None` if the shard has ended.
     pub next: Option<Turn>,
-    /// The first record that is still there.
+    /// The oldest retained record.
     pub oldest: Turn,
     /// The key and the image of each change, as `model::changes::Change::parse` reads it.
     pub rows: Vec<Row<'a>>,
 }
 
-/// [`Range`] of a local index. Its bounds are keys of the index (`model::index::in_local_index`). The answer is a
+/// [`Range`] of a local index. Its bounds are keys of the index (`model::index::in_local_index`). The response is a
 /// [`Page`](super::Page).
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct RangeOfIndex<'a> {
@@ -131,11 +130,11 @@ pub struct RangeOfIndex<'a> {
     pub range: Range<'a>,
     /// The id of the index.
     pub index: u8,
-    /// Whether each row is to be answered with its item of the table, and not with what the index holds of it.
+    /// Whether to return each row's full table item instead of its projection.
     pub whole: bool,
 }
 
-/// Asks how much data there is with one partition key.
+/// Requests the size of an item collection.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct WeighCollection<'a> {
     /// The partition.
@@ -147,7 +146,7 @@ pub struct WeighCollection<'a> {
     pub key: &'a [u8],
 }
 
-/// The answer to [`WeighCollection`].
+/// The response to [`WeighCollection`].
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct CollectionWeight {
     /// Items and their rows in local indexes, by DynamoDB's rules.

@@ -7,38 +7,38 @@ use evenkeel_model::{Generation, KeySchema, MemberId, MemberKind, NodeId, Partit
 use rkyv::with::InlineAsBox;
 use rkyv::{Archive, Serialize};
 
-/// Asks the control plane, beside partition 0, to make a table.
+/// Asks the control plane to create a table.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct CreateTable {
     /// The table's name.
     pub name: String,
-    /// What identifies its items.
+    /// Its key schema.
     pub schema: KeySchema,
-    /// How its use is paid for.
+    /// Its billing mode.
     pub billing: Billing,
-    /// Whether DeleteTable shall be refused.
+    /// Whether DeleteTable is rejected.
     pub deletion_protection: bool,
     /// Keys and values of its tags.
     pub tags: Vec<(String, String)>,
 }
 
-/// How the use of a table is paid for.
+/// A table's billing mode.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Billing {
-    /// By actual use.
+    /// Pay per request.
     OnDemand,
-    /// By reserved capacity: read and write capacity units a second.
+    /// Provisioned read and write capacity units per second.
     Provisioned(u64, u64),
 }
 
-/// Asks the control plane to change a table; whatever is not named stays as it is.
+/// Asks the control plane to update a table. Unset fields are unchanged.
 #[derive(Archive, Serialize, Clone, Debug, Default)]
 pub struct UpdateTable {
     /// The table's name.
     pub name: String,
-    /// How its use will be paid for.
+    /// The new billing mode.
     pub billing: Option<Billing>,
-    /// Whether DeleteTable shall be refused.
+    /// Whether DeleteTable is rejected.
     pub deletion_protection: Option<bool>,
     /// Tags to be set, by key and value.
     pub tags_set: Vec<(String, String)>,
@@ -58,9 +58,9 @@ pub struct CreateTableWith {
 /// [`UpdateTable`] that changes settings too.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct UpdateTableWith {
-    /// What else is changed.
+    /// The other changes.
     pub change: UpdateTable,
-    /// What is changed about its settings.
+    /// The settings changes.
     pub settings: SettingsChange,
 }
 
@@ -85,7 +85,7 @@ impl ArchivedUpdateTable {
     }
 }
 
-/// The answer to requests that make, change and delete tables.
+/// The response to creating, updating or deleting a table.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Table<'a> {
     /// The table's row of the catalogue, as a stored item.
@@ -93,7 +93,7 @@ pub struct Table<'a> {
     pub row: &'a [u8],
 }
 
-/// Asks the control plane to make, change or delete a user of the API.
+/// Asks the control plane to create, update or delete an API user.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ChangeUser {
     /// The user's name.
@@ -105,7 +105,7 @@ pub struct ChangeUser {
 /// What is done to a user.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum UserAction {
-    /// It is made, with this access key.
+    /// Creates the user with this access key.
     Create(NewAccessKey),
     /// It gets this access key; the previous one stays valid.
     Rotate(NewAccessKey),
@@ -124,21 +124,21 @@ pub struct NewAccessKey {
     pub sealed_secret: Vec<u8>,
 }
 
-/// Asks the control plane to set what else belongs to a user; whatever is not named stays as it is. Programs from
-/// before there were rights refuse this.
+/// Asks the control plane to set a user's permissions or password. Unset fields are unchanged. Versions that predate
+/// permissions reject this.
 #[derive(Archive, Serialize, Clone, Debug, Default)]
 pub struct SetUser {
     /// The user's name.
     pub name: String,
-    /// The access key with which the user is made; without one it must be there.
+    /// Creates the user with this access key. If `None`, the user must exist.
     pub create: Option<NewAccessKey>,
-    /// The words of its rights, in place of those that it has.
+    /// The new permissions, in text form.
     pub rights: Option<Vec<String>>,
-    /// SHA-256 of its pass, in place of the one that it has.
+    /// SHA-256 of the new password.
     pub pass: Option<PassHash>,
 }
 
-/// Tells a shard to hold a member of a partition's group; succeeds if it does so already.
+/// Tells a shard to create a replica of a partition. Idempotent.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct CreatePartition<'a> {
     /// The partition.
@@ -147,29 +147,28 @@ pub struct CreatePartition<'a> {
     pub generation: Generation,
     /// Which member.
     pub member: MemberId,
-    /// What it keeps.
+    /// The member's kind.
     pub kind: MemberKind,
-    /// The number by which the disk of the receiving node is known, drawn when the disk was formatted.
+    /// The receiving node's disk id.
     pub store: u128,
     /// The partition's row of the catalogue, as a stored item.
     #[rkyv(with = InlineAsBox)]
     pub row: &'a [u8],
 }
 
-/// A node announces itself. It is refused if its disk is not the one on record.
+/// Registers a node. Rejected if its disk id does not match the record.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct RegisterNode {
     /// Which node, and where it listens.
     pub node: NodeAddress,
-    /// The number by which its disk is known, drawn when the disk was formatted.
+    /// Its disk id, chosen at random when the disk was formatted.
     pub store: u128,
     /// The node that it replaces.
     pub replaces: Option<NodeId>,
 }
 
-/// Tells the leader of a partition's group to put a new member in the place of another. The answer is [`Done`] once the
-/// lost one is no member; until then the request is refused and may be repeated, and while it is being carried out it
-/// is refused as overloaded.
+/// Tells a partition's leader to replace a member. Returns [`Done`] once the old member is removed. Until then it is
+/// rejected, as overloaded while in progress, and may be retried.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ReplaceMember {
     /// The partition.
@@ -178,24 +177,24 @@ pub struct ReplaceMember {
     pub generation: Generation,
     /// The member that is replaced.
     pub lost: MemberId,
-    /// Where the new one will live.
+    /// The new member's shard.
     pub to: Place,
-    /// What the new one will keep.
+    /// The new member's kind.
     pub kind: MemberKind,
 }
 
-/// Tells the only member of a partition's group to take in two more. Answered as [`ReplaceMember`].
+/// Tells a single-member group to add two members. Responds like [`ReplaceMember`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct GrowGroup {
     /// The partition.
     pub partition: PartitionId,
     /// Its generation.
     pub generation: Generation,
-    /// Where the new ones will live.
+    /// The new members' shards.
     pub to: [Place; 2],
 }
 
-/// Tells the leader of a partition's group to hand the lead to another member. The answer is [`Done`] if that is done.
+/// Tells a partition's leader to transfer leadership. Returns [`Done`] on success.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct PassLead {
     /// The partition.
@@ -206,10 +205,9 @@ pub struct PassLead {
     pub to: MemberId,
 }
 
-/// A member that its group has replaced, or has never taken in, asks the leader what becomes of it. The answer is
-/// [`Done`] once the group needs nothing of it: then it may be dropped. Until then the request is refused as
-/// overloaded. If the group lacks a copy and this one has one, it makes a member there, which takes over what this one
-/// holds.
+/// An orphaned replica, replaced or never admitted, asks the leader whether it may be dropped. Returns [`Done`] once
+/// the group no longer needs it, and is rejected as overloaded until then. If the group lacks a full replica and the
+/// orphan is one, the leader creates a member there that takes over its data.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct TakeBack {
     /// The partition.
@@ -218,9 +216,9 @@ pub struct TakeBack {
     pub generation: Generation,
     /// The member that asks.
     pub member: MemberId,
-    /// What it keeps.
+    /// Its kind.
     pub kind: MemberKind,
-    /// Where it lives.
+    /// Its shard.
     pub at: Place,
 }
 
@@ -231,37 +229,36 @@ pub struct DropPartition {
     pub partition: PartitionId,
     /// Its generation.
     pub generation: Generation,
-    /// The member to be dropped; another one stays. Whichever is there, if none is named.
+    /// Drops only this member; `None` drops whichever is there.
     pub member: Option<MemberId>,
 }
 
-/// A shard whose log lost records asks to replace the members that it may have forgotten. The answer is [`Done`] once
-/// all members that belong there are whole; until then the request is refused as overloaded.
+/// A shard whose WAL lost records requests replacement of the replicas that may be affected. Returns [`Done`] once all
+/// its replicas are intact, and is rejected as overloaded until then.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Rejoin {
     /// The shard.
     pub place: Place,
-    /// Drawn at random when the node started.
+    /// Chosen at random when the node started.
     pub incarnation: u64,
 }
 
-/// Lets the only copy of a partition go on although it has lost something that was acknowledged. Only the shard that
-/// has the copy can do so.
+/// Lets a partition's sole replica resume despite losing acknowledged data. Must be sent to that replica's shard.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct AcceptLoss {
     /// The partition.
     pub partition: PartitionId,
 }
 
-/// The answer to [`AcceptLoss`]: the partition goes on, durably.
+/// The response to [`AcceptLoss`]: the partition has resumed, durably.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct LossAccepted {
-    /// What was lost, in words for a person.
+    /// A human-readable description of the loss.
     pub lost: String,
 }
 
-/// The answer to [`ChangeUser`], [`SetUser`], [`CreatePartition`], [`DropPartition`], [`RegisterNode`],
-/// [`ChangeNode`](super::ChangeNode), [`ReplaceMember`], [`GrowGroup`], [`PassLead`] and [`TakeBack`]: it is done, and
-/// durable. To [`ShardWishes`](super::ShardWishes): they were heard.
+/// The response to [`ChangeUser`], [`SetUser`], [`CreatePartition`], [`DropPartition`], [`RegisterNode`],
+/// [`ChangeNode`](super::ChangeNode), [`ReplaceMember`], [`GrowGroup`], [`PassLead`] and [`TakeBack`]: done and
+/// durable. For [`ShardWishes`](super::ShardWishes): received.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Done {}

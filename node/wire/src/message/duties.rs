@@ -1,4 +1,4 @@
-//! Tables with indexes, a stream or expiry: how they are asked for, and how their partitions hear of it.
+//! Messages that configure table features (indexes, stream, TTL) and propagate them to partitions.
 
 use super::{Billing, CreateTable, UpdateTable};
 use evenkeel_model::catalogue::SettingsChange;
@@ -7,74 +7,74 @@ use evenkeel_model::{Generation, PartitionId};
 use rkyv::with::InlineAsBox;
 use rkyv::{Archive, Serialize};
 
-/// How the use of global indexes is paid for, by their names, as it stands in messages.
+/// Wire form of the billing modes of global indexes, by name.
 pub type ArchivedBillings = rkyv::Archived<Vec<(String, Billing)>>;
 
-/// [`CreateTable`](super::CreateTable) for a table that has more to do than keep its items.
+/// [`CreateTable`](super::CreateTable) with table features.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct CreateFullTable<'a> {
     /// The table.
     pub table: CreateTable,
     /// Its settings.
     pub settings: SettingsChange,
-    /// What it has to do, as `model::catalogue::Duties::encode` made it. The control plane fills in versions, hidden tables
+    /// Its features, encoded by `model::catalogue::Duties::encode`. The control plane fills in versions, hidden tables
     /// and times.
     #[rkyv(with = InlineAsBox)]
     pub duties: &'a [u8],
-    /// How the use of its global indexes is paid for, by their names; like the table if nothing is said.
+    /// Billing modes of its global indexes, by name. The default is the table's.
     pub billings: Vec<(String, Billing)>,
 }
 
-/// [`UpdateTable`](super::UpdateTable) that changes more; whatever is not named stays as it is.
+/// [`UpdateTable`](super::UpdateTable) with feature changes. Unset fields are unchanged.
 #[derive(Archive, Serialize, Clone, Debug, Default)]
 pub struct UpdateFullTable {
-    /// What else is changed.
+    /// The other changes.
     pub change: UpdateTable,
-    /// What is changed about its settings.
+    /// The settings changes.
     pub settings: SettingsChange,
-    /// A global index that is made or deleted.
+    /// A global index to create or delete.
     pub index: Option<IndexChange>,
-    /// How the use of global indexes will be paid for, by their names.
+    /// New billing modes of global indexes, by name.
     pub billings: Vec<(String, Billing)>,
-    /// What becomes of its stream.
+    /// The stream change.
     pub stream: Option<StreamChange>,
-    /// What becomes of the expiry of its items.
+    /// The TTL change.
     pub expiry: Option<ExpiryChange>,
 }
 
-/// What is done about a global index.
+/// A change to a table's global indexes.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum IndexChange {
-    /// It is made, as `model::catalogue::duties::GlobalIndex::encode` describes it.
+    /// Creates the index encoded by `model::catalogue::duties::GlobalIndex::encode`.
     Create(Vec<u8>),
-    /// The one of this name is deleted.
+    /// Deletes the named index.
     Delete(String),
 }
 
-/// What is done about a stream.
+/// A change to a table's stream.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamChange {
-    /// There is a new one.
+    /// Enables a new stream.
     On(StreamView),
-    /// It gets no more records.
+    /// Disables the stream.
     Off,
 }
 
-/// What is done about the expiry of items.
+/// A change to a table's TTL.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum ExpiryChange {
-    /// Items expire by this attribute.
+    /// Enables TTL on this attribute.
     On(String),
-    /// They expire no more.
+    /// Disables TTL.
     Off,
 }
 
-/// Asks the control plane to make the ledger of transactions, unless it is there.
+/// Asks the control plane to create the transaction ledger, unless it exists.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct MakeLedger {}
 
-/// Tells the leader of a partition's group what partitions of its table do. The answer is [`Done`](super::Done) once the
-/// group has chosen that, or knows something newer.
+/// Sends a table's features to a partition's leader. Returns [`Done`](super::Done) once the group has chosen them or
+/// newer ones.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct RenewDuties<'a> {
     /// The partition.
@@ -90,7 +90,7 @@ pub struct RenewDuties<'a> {
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct AskClock {}
 
-/// The answer to [`AskClock`].
+/// The response to [`AskClock`].
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct Clock {
     /// By its wall clock, in nanoseconds since the Unix epoch.

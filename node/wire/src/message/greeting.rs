@@ -1,23 +1,23 @@
-//! How the two ends of a connection introduce themselves.
+//! The connection handshake.
 
 use super::NodeAddress;
 use evenkeel_model::{ClusterId, Place};
 use rkyv::{Archive, Serialize};
 
-/// The first request on a connection: the sender introduces itself. Anything else before it is refused.
+/// The handshake request. Any request before it is rejected.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Hello {
-    /// The cluster the sender wants or belongs to; nothing if any cluster will do.
+    /// The expected cluster; `None` accepts any.
     pub cluster: Option<ClusterId>,
     /// The lowest protocol version the sender speaks.
     pub version_min: u16,
     /// The highest protocol version the sender speaks.
     pub version_max: u16,
-    /// Drawn at random when the sender started.
+    /// Chosen at random when the sender started.
     pub incarnation: u64,
 }
 
-/// The answer to [`Hello`]: where the sender is, and the way to the catalogue.
+/// The response to [`Hello`]: the server's identity and the catalogue's location.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Welcome {
     /// The cluster.
@@ -26,7 +26,7 @@ pub struct Welcome {
     pub version: u16,
     /// The core that answers.
     pub place: Place,
-    /// Drawn at random when the node started.
+    /// Chosen at random when the node started.
     pub incarnation: u64,
     /// All nodes of the cluster.
     pub nodes: Vec<NodeAddress>,

@@ -1,13 +1,13 @@
-//! Health reports: replicas that do not count as copies, background jobs that keep failing, and old transactions.
+//! Health reports: out-of-sync replicas, background jobs that keep failing, and old transactions.
 //!
-//! These messages wrap the ones that earlier versions know. A sender that is refused with `Unsupported` sends the wrapped
-//! message alone.
+//! These messages wrap ones that earlier versions know. A sender that gets `Unsupported` sends the wrapped message
+//! alone.
 
 use super::{ClusterState, Heard, ShardReport};
 use evenkeel_model::{NodeId, PartitionId, Place};
 use rkyv::{Archive, Serialize};
 
-/// Why a replica does not count as a copy, the most serious reason first.
+/// Why a replica does not count as in sync, the most serious reason first.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplicaCondition {
     /// It crashed its node repeatedly and is not run.
@@ -38,7 +38,7 @@ impl ReplicaCondition {
     }
 }
 
-/// A replica that does not count as a copy.
+/// A replica that does not count as in sync.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaProblem {
     /// Its partition.
@@ -105,10 +105,10 @@ pub struct HealthReport {
     pub health: ShardHealth,
 }
 
-/// The answer to [`HealthReport`].
+/// The response to [`HealthReport`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct HealthHeard {
-    /// The answer to the report.
+    /// The response to the report.
     pub heard: Heard,
     /// For a shard that is catching up: whether a leader may still find one of its replicas behind.
     pub is_behind: bool,
@@ -118,10 +118,10 @@ pub struct HealthHeard {
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct DescribeHealth {}
 
-/// The answer to [`DescribeHealth`].
+/// The response to [`DescribeHealth`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct ClusterHealth {
-    /// Nodes and copies.
+    /// Nodes and replicas.
     pub state: ClusterState,
     /// The problems.
     pub problems: Problems,
@@ -132,7 +132,7 @@ pub struct ClusterHealth {
 /// The problems of a cluster. The lists are bounded.
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Problems {
-    /// Replicas on running nodes that do not count as copies, the most serious first.
+    /// Out-of-sync replicas on running nodes, the most serious first.
     pub replicas: Vec<ReplicaProblem>,
     /// The number of all such replicas.
     pub replica_count: u64,

@@ -1,4 +1,4 @@
-//! Requests for the items of one partition, and their answers.
+//! Item requests to one partition, and their responses.
 
 use evenkeel_model::item::Wanted;
 use evenkeel_model::{Generation, PartitionId, Slot};
@@ -12,14 +12,14 @@ pub struct Get<'a> {
     pub partition: PartitionId,
     /// Its generation, as the sender knows it.
     pub generation: Generation,
-    /// Whether the item must be current. Then only the leader answers; otherwise any replica answers with what it has.
+    /// Whether the read is strongly consistent, which only the leader serves. Otherwise any replica serves it.
     pub consistent: bool,
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
 }
 
-/// The answer to [`Get`].
+/// The response to [`Get`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Found<'a> {
     /// The stored item, if there is one.
@@ -27,22 +27,22 @@ pub struct Found<'a> {
     pub item: Option<&'a [u8]>,
 }
 
-/// Names a write, so that repeating it applies it once and gives the first outcome.
+/// An idempotency token: a retried write is applied once and returns its first outcome.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteToken {
-    /// Drawn at random by the sender.
+    /// Chosen at random by the sender.
     pub session: u128,
-    /// Rises from write to write.
+    /// Increases with each write.
     pub sequence: u64,
-    /// The least sequence whose answer has not arrived; lower ones never come again.
+    /// The lowest sequence still awaiting a response. Lower ones are never retried.
     pub lowest: u64,
 }
 
-/// How a write is named, and whether it may have arrived before.
+/// A write's token, and whether it is a retry.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Attempt {
-    /// It has no name, so a repeated write is applied again.
+    /// No token, so a retry is applied again.
     #[default]
     Unnamed = 0,
     /// The first attempt of a write.
@@ -61,18 +61,18 @@ impl Attempt {
     }
 }
 
-/// On what terms an item is written, and what the answer shall carry.
+/// Write options: condition, token and return values.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default)]
 pub struct Terms<'a> {
-    /// What the answer shall carry of the item that was there before.
+    /// What to return of the old item.
     pub return_old: Wanted,
-    /// What the answer shall carry of the item that is there now.
+    /// What to return of the new item.
     pub return_new: Wanted,
-    /// Whether the answer to a failed condition shall carry the item that failed it.
+    /// Whether a failed condition returns the current item.
     pub return_old_on_failure: bool,
-    /// Names the write.
+    /// The write's token.
     pub attempt: Attempt,
-    /// The condition that the present item must meet, as `expression::Condition::encode` made it.
+    /// The condition that the present item must meet, encoded by `expression::Condition::encode`.
     #[rkyv(with = Map<InlineAsBox>)]
     pub condition: Option<&'a [u8]>,
 }
@@ -84,12 +84,12 @@ pub struct Put<'a> {
     pub partition: PartitionId,
     /// Its generation, as the sender knows it.
     pub generation: Generation,
-    /// On what terms.
+    /// The write options.
     pub terms: Terms<'a>,
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
-    /// The item, as `model::encode_item` made it.
+    /// The item, encoded by `model::encode_item`.
     #[rkyv(with = InlineAsBox)]
     pub item: &'a [u8],
 }
@@ -101,50 +101,50 @@ pub struct Delete<'a> {
     pub partition: PartitionId,
     /// Its generation, as the sender knows it.
     pub generation: Generation,
-    /// On what terms.
+    /// The write options.
     pub terms: Terms<'a>,
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
 }
 
-/// Changes one item, or makes it.
+/// Updates or creates one item.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Update<'a> {
     /// The partition that owns the key.
     pub partition: PartitionId,
     /// Its generation, as the sender knows it.
     pub generation: Generation,
-    /// On what terms.
+    /// The write options.
     pub terms: Terms<'a>,
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
-    /// The key attributes, as `model::encode_item` made them. If there is no item yet, it is made from them.
+    /// The key attributes, encoded by `model::encode_item`. A missing item is created from them.
     #[rkyv(with = InlineAsBox)]
     pub key_item: &'a [u8],
-    /// What is changed, as `expression::Update::encode` made it.
+    /// The update, encoded by `expression::Update::encode`.
     #[rkyv(with = InlineAsBox)]
     pub program: &'a [u8],
 }
 
-/// The answer to [`Put`], [`Delete`] and [`Update`]: the write is durable.
+/// The response to [`Put`], [`Delete`] and [`Update`]: the write is durable.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Written<'a> {
-    /// Where the write stands in its partition's log.
+    /// The write's slot.
     pub slot: Slot,
-    /// The item that was there before, or its outline, if it was asked for and there was one.
+    /// The old item or its size-only header, if requested and present.
     #[rkyv(with = Map<InlineAsBox>)]
     pub old: Option<&'a [u8]>,
-    /// The item that is there now, or its outline, if it was asked for and there is one.
+    /// The new item or its size-only header, if requested and present.
     #[rkyv(with = Map<InlineAsBox>)]
     pub new: Option<&'a [u8]>,
 }
 
-/// The answer to a write whose condition does not hold: nothing was written.
+/// The response to a write whose condition does not hold: nothing was written.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ConditionFailed<'a> {
-    /// The item that is there, if it was asked for and there is one.
+    /// The current item, if requested and present.
     #[rkyv(with = Map<InlineAsBox>)]
     pub old: Option<&'a [u8]>,
 }
@@ -160,18 +160,17 @@ pub struct Range<'a> {
     pub consistent: bool,
     /// Whether to begin at the upper end.
     pub reverse: bool,
-    /// Most items wanted.
+    /// Maximum number of items.
     pub items_max: u32,
-    /// Most data wanted, by DynamoDB's item sizes; the item that reaches it is the last one.
+    /// Size limit by DynamoDB's rules. The item that reaches it is the last.
     pub bytes_max: u32,
-    /// The least encoded key wanted.
+    /// Inclusive lower bound.
     #[rkyv(with = InlineAsBox)]
     pub lower: &'a [u8],
-    /// The least encoded key behind the range; nothing for no end.
+    /// Exclusive upper bound; `None` if unbounded.
     #[rkyv(with = Map<InlineAsBox>)]
     pub upper: Option<&'a [u8]>,
-    /// The condition for an item to be in the page, as `expression::Condition::encode` made it. Items that do not meet
-    /// it count towards the limits all the same.
+    /// The filter, encoded by `expression::Condition::encode`. Filtered-out items still count towards the limits.
     #[rkyv(with = Map<InlineAsBox>)]
     pub filter: Option<&'a [u8]>,
 }
@@ -187,12 +186,12 @@ pub struct Row<'a> {
     pub item: &'a [u8],
 }
 
-/// The answer to [`Range`].
+/// The response to [`Range`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Page<'a> {
     /// The slot up to which the partition had applied its log when it read.
     pub applied: Slot,
-    /// Whether the range holds more behind the last item that was examined.
+    /// Whether the range has more items after the last one examined.
     pub more: bool,
     /// How many items were examined, whether they are in the page or not.
     pub scanned: u32,
@@ -205,7 +204,7 @@ pub struct Page<'a> {
     pub rows: Vec<Row<'a>>,
 }
 
-/// Waits until the partition has applied more than a slot, or half of the time given has passed.
+/// Waits until the partition has applied past a slot, or half the timeout has elapsed.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Watch {
     /// The partition.
@@ -216,7 +215,7 @@ pub struct Watch {
     pub after: Slot,
 }
 
-/// The answer to [`Watch`].
+/// The response to [`Watch`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Changed {
     /// The slot applied last; not above `after` if nothing has changed.

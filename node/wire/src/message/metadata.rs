@@ -1,13 +1,13 @@
-//! Where tables and partitions are: what requests ask metadata servers, and how these learn it.
+//! Metadata messages: route look-ups, and how metadata servers keep their maps current.
 //!
-//! | who asks | whom | what |
+//! | caller | receiver | request |
 //! |---|---|---|
 //! | a router or a client | a metadata server | [`LookUps`]: the tables and partitions of its requests |
 //! | a metadata server | each node | [`AskLed`]: the groups that it leads |
-//! | a metadata server | the leader of the catalogue, and other servers | [`CompareMaps`]: what differs from its own map |
-//! | anybody | a node or a metadata server | [`AskMetadata`]: where to look up |
+//! | a metadata server | the catalogue's leader, and other servers | [`CompareMaps`]: differences from its own map |
+//! | any process | a node or a metadata server | [`AskMetadata`]: the list of metadata servers |
 //!
-//! All of them speak of partitions as [`Whereabouts`]. The greatest [`Word`] counts, whoever brings it.
+//! All describe partitions as [`Whereabouts`]. The highest [`Word`] wins, regardless of its source.
 
 use super::{NodeAddress, Table};
 use evenkeel_model::{Ballot, Generation, PartitionId, Place, Slot, TableId};
@@ -15,59 +15,56 @@ use rkyv::with::{AsOwned, InlineAsBox, Map};
 use rkyv::{Archive, Serialize};
 use std::borrow::Cow;
 
-/// How new somebody's word on a range of keys is; the greatest one counts. The halves of a partition have greater ids
-/// than the partition itself.
+/// The version of a key range's route; the highest wins. Child partitions have higher ids than their parent.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Word {
     /// The partition that owns the range.
     pub partition: PartitionId,
     /// Its generation.
     pub generation: Generation,
-    /// Counts the changes of its members; 0 if this is not their own word, but that of the catalogue.
+    /// The membership version; 0 if the route comes from the catalogue rather than the group.
     pub version: u32,
-    /// The ballot of its leader; 0 if none has said anything yet.
+    /// The leader's ballot; 0 if no leader has reported yet.
     pub ballot: Ballot,
 }
 
-/// A partition, and where it is.
+/// A partition's route: its key range and replicas.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Whereabouts {
     /// Its table.
     pub table: TableId,
-    /// The least encoded key that it owns.
+    /// Inclusive lower bound.
     pub lower: Vec<u8>,
-    /// The least encoded key behind it; nothing for the last partition.
+    /// Exclusive upper bound; `None` for the last partition.
     pub upper: Option<Vec<u8>>,
-    /// Which partition it is, and how new this is.
+    /// The partition id and route version.
     pub word: Word,
-    /// The members that hold items. The first one leads, or should.
+    /// The full replicas, the current or preferred leader first.
     pub copies: Vec<Place>,
-    /// The members that keep the recent log only.
+    /// The log replicas.
     pub logs: Vec<Place>,
 }
 
-/// The time left in the frame of [`LookUps`] whose answer nobody waits for. The server may keep that back for a moment, so
-/// that it leaves together with others. Servers that do not know this answer at once.
+/// The timeout value that marks [`LookUps`] as background requests. The server may briefly delay their responses to
+/// batch them. Older servers respond at once.
 pub const LOOK_UPS_UNAWAITED_US: u64 = u64::MAX;
 
-/// Asks a metadata server where the tables and partitions of some requests are. Each request for items asks once, whether
-/// its sender knows the way or not.
+/// A batch of route look-ups. Every item request causes one look-up, even on a cache hit.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct LookUps<'a> {
-    /// Whether the server must first hear of every table that there is now. Otherwise one that was made a moment ago may
-    /// be missing.
+    /// Whether the server must first catch up with the catalogue. Otherwise a newly created table may be missing.
     pub is_sure: bool,
-    /// The questions.
+    /// The look-ups.
     pub asked: Vec<LookUp<'a>>,
 }
 
-/// The question of one request.
+/// The look-up for one request.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct LookUp<'a> {
     /// The name of the table.
     #[rkyv(with = InlineAsBox)]
     pub table: &'a str,
-    /// What is wanted besides the table.
+    /// Which partition to find.
     pub sought: Sought,
     /// The key that goes with it.
     #[rkyv(with = InlineAsBox)]
@@ -90,8 +87,8 @@ pub enum Sought {
     Item,
 }
 
-/// The answer to [`LookUps`]. It is also that of a node to a request that another one has to answer, if the sender
-/// understands it ([`OWNERS_TOLD_FROM`](crate::frame::OWNERS_TOLD_FROM)); then it names no table.
+/// The response to [`LookUps`]. Nodes also send it, without tables, as a redirect to clients that support this
+/// ([`OWNERS_TOLD_FROM`](crate::frame::OWNERS_TOLD_FROM)).
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct LookedUp<'a> {
     /// The rows of the tables, each once, as stored items. They have no tags.
@@ -99,40 +96,39 @@ pub struct LookedUp<'a> {
     /// The nodes of the partitions, each once.
     #[rkyv(with = Map<AsOwned>)]
     pub nodes: Vec<Cow<'a, NodeAddress>>,
-    /// An answer to each question, in order.
+    /// One result per look-up, in order.
     pub answers: Vec<LookUpAnswer>,
 }
 
-/// The answer to one question.
+/// The result of one look-up.
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct LookUpAnswer {
-    /// The place of the table among those of the whole answer; nothing if there is none of this name.
+    /// The index into the response's tables; `None` if the table does not exist.
     pub table: Option<u32>,
-    /// The partition, if one was sought and is there.
+    /// The route, if requested and found.
     pub route: Option<Whereabouts>,
 }
 
-/// Asks a node which groups it leads. Each metadata server asks each node at a constant rate. What an answer has not told
-/// is told by a later one, so none may be lost for good.
+/// Asks a node which groups it leads. Each metadata server polls each node at a constant rate. Later responses cover
+/// what one omits, so no update is lost permanently.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AskLed {
-    /// How the node has named the last change that the server was told; 0 for none.
+    /// The node's number for the last change received; 0 for none.
     pub after: u64,
-    /// The last partition that had its turn.
+    /// The round-robin cursor: the last partition reported.
     pub turn: PartitionId,
 }
 
-/// The answer to [`AskLed`]: what has changed, the newest first, and then partitions in their turn. It is never larger
-/// than this, whatever has happened.
+/// The response to [`AskLed`]: changes, newest first, then other partitions round-robin. Its size is bounded.
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Led {
-    /// Drawn at random when the node started. Changes are counted anew then.
+    /// Chosen at random when the node started. Changes are counted anew then.
     pub incarnation: u64,
     /// For [`AskLed::after`].
     pub upto: u64,
     /// For [`AskLed::turn`].
     pub turn: PartitionId,
-    /// The groups, in the words of their leaders.
+    /// The routes, as their leaders report them.
     pub groups: Vec<Whereabouts>,
 }
 
@@ -143,16 +139,16 @@ pub enum MapPart {
     Rows,
     /// Which partitions there are, by table and lower bound. Only the leader of the catalogue knows.
     Routes,
-    /// The same partitions with their members. The greatest word counts.
+    /// The same partitions with their members. The highest route version wins.
     Words,
 }
 
 /// A range of a map, and a hash of what is there.
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct HashedRange {
-    /// The least key of the range.
+    /// Inclusive lower bound.
     pub lower: Vec<u8>,
-    /// The least key behind it; nothing for no end.
+    /// Exclusive upper bound; `None` if unbounded.
     pub upper: Option<Vec<u8>>,
     /// The sum of the hashes of all entries in it; 0 if there are none.
     pub hash: u64,
@@ -163,29 +159,29 @@ pub struct HashedRange {
 pub struct CompareMaps {
     /// What is compared.
     pub part: MapPart,
-    /// Whether the answer may wait until something differs, or half of the time given has passed.
+    /// Whether to long-poll until something differs, for up to half the timeout.
     pub waits: bool,
     /// Ranges with the hashes that the sender has.
     pub ranges: Vec<HashedRange>,
 }
 
-/// The answer to [`CompareMaps`]. Ranges in which nothing differs are left out.
+/// The response to [`CompareMaps`]. Ranges in which nothing differs are left out.
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct MapsCompared {
     /// The slot of the catalogue as of which this holds.
     pub slot: Slot,
-    /// Ranges to be looked at more closely.
+    /// Ranges that need a finer comparison.
     pub differing: Vec<HashedRange>,
-    /// Ranges with all that is in them.
+    /// Ranges with their full content.
     pub told: Vec<ToldRange>,
 }
 
 /// A range of a map with its content.
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ToldRange {
-    /// The least key of the range.
+    /// Inclusive lower bound.
     pub lower: Vec<u8>,
-    /// The least key behind it; nothing for no end.
+    /// Exclusive upper bound; `None` if unbounded.
     pub upper: Option<Vec<u8>>,
     /// Rows, if these are compared.
     pub rows: Vec<KeptRow>,
@@ -202,16 +198,16 @@ pub struct KeptRow {
     pub row: Vec<u8>,
 }
 
-/// Asks where metadata servers are, and how the one that answers is.
+/// Requests the list of metadata servers and the receiver's status.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct AskMetadata {}
 
-/// The answer to [`AskMetadata`].
+/// The response to [`AskMetadata`].
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataState {
-    /// Where requests may look up.
+    /// The servers that serve look-ups.
     pub servers: Vec<MetadataServer>,
-    /// Whether the core that answers is one of them, and knows every table.
+    /// Whether the responding core is one of them and its map is complete.
     pub is_whole: bool,
     /// The slot of the catalogue as of which its map holds.
     pub slot: Slot,
@@ -221,18 +217,18 @@ pub struct MetadataState {
     pub partitions: u64,
     /// Memory that these take.
     pub partition_bytes: u64,
-    /// Questions that it has answered since it started, each one of a [`LookUps`] by itself.
+    /// Look-ups served since startup, counting each one in a [`LookUps`].
     pub look_ups: u64,
-    /// Requests for items that have arrived there since it started, those of earlier attempts included.
+    /// Item requests received since startup, counting every attempt.
     pub requests: u64,
 }
 
-/// Where requests may look up.
+/// A metadata server's address.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MetadataServer {
     /// `host:port`, with brackets around an IPv6 address.
     pub address: String,
-    /// The core of a node that serves metadata beside its partitions; nothing for a server of its own.
+    /// Its shard, if it runs on a storage node; `None` for a dedicated server.
     pub place: Option<Place>,
 }
 

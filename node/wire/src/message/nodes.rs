@@ -1,5 +1,4 @@
-//! Where nodes are, what shards and the leader of the catalogue tell each other once a second, and what operators ask
-//! about nodes.
+//! Node addresses, the shards' per-second heartbeats to the catalogue's leader, and operator requests about nodes.
 
 use evenkeel_model::{Generation, MemberId, NodeId, NodeLife, PartitionId, Place, Seat};
 use rkyv::{Archive, Serialize};
@@ -19,18 +18,18 @@ pub struct NodeAddress {
     pub shards: u16,
 }
 
-/// What a shard holds and does.
+/// A shard's disk usage and load.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShardLoad {
-    /// Bytes on its disk that its log and its trees take.
+    /// Disk bytes used by its WAL and trees.
     pub used_bytes: u64,
-    /// Bytes that they may still take.
+    /// Disk bytes still available.
     pub free_bytes: u64,
-    /// Copies of partitions that it holds. Log replicas are none.
+    /// Its replicas, excluding log replicas.
     pub partitions: u32,
     /// How many of them lead.
     pub leaders: u32,
-    /// Requests for items that it takes in a second, on the average of some minutes.
+    /// Item requests per second, averaged over a few minutes.
     pub traffic: u64,
 }
 
@@ -43,52 +42,51 @@ pub struct GroupReport {
     pub generation: Generation,
     /// The member that leads.
     pub leader: MemberId,
-    /// Counts the changes of its members since the group began.
+    /// The membership version.
     pub version: u32,
     /// The members.
     pub seats: Vec<Seat>,
     /// Size of its items by DynamoDB's rules, in bytes.
     pub bytes: u64,
-    /// Requests for items that the leader takes in a second, on the average of some minutes.
+    /// The leader's item requests per second, averaged over a few minutes.
     pub traffic: u64,
-    /// Whether its log replica runs out of room, because another member does not keep up.
+    /// Whether its log replica is running out of space because another member lags.
     pub needs_copy_soon: bool,
 }
 
-/// What a shard tells the leader of the catalogue once a second. It is never larger than this, whatever happens: groups
-/// beyond a limit have their turn later.
+/// A shard's heartbeat to the catalogue's leader, once per second. Its size is bounded: excess groups are reported
+/// later.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShardReport {
     /// The shard.
     pub place: Place,
-    /// Drawn at random when the node started.
+    /// Chosen at random when the node started.
     pub incarnation: u64,
-    /// What it holds and does.
+    /// Its disk usage and load.
     pub load: ShardLoad,
     /// The version of the map that it has; 0 for none.
     pub map_version: u64,
-    /// Groups led there whose members have changed, until the answer says that the catalogue knows, and those that need
-    /// another copy soon.
+    /// Groups it leads that have an unacknowledged membership change or need another replica soon.
     pub changed: Vec<GroupReport>,
-    /// Names the list of these changes.
+    /// The id of this list of changes.
     pub upto: u64,
-    /// A few of the other groups led there. Each has its turn.
+    /// A few of the other groups it leads, round-robin.
     pub led: Vec<GroupReport>,
 }
 
-/// The answer to [`ShardReport`].
+/// The response to [`ShardReport`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Heard {
-    /// The last list of changes of which the catalogue knows all; 0 for none.
+    /// The last list of changes fully recorded in the catalogue; 0 for none.
     pub upto: u64,
-    /// The nodes of the cluster, if the shard has another map.
+    /// The cluster map, if the shard's version differs.
     pub map: Option<ClusterMap>,
 }
 
-/// What each shard knows of the nodes of its cluster, also while nobody leads the catalogue.
+/// Each shard's copy of the node list, available even while the catalogue has no leader.
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ClusterMap {
-    /// Maps with the same content have the same version, and others have another. It does not rise. 0 for no map.
+    /// Identifies the content; not monotonic. 0 for no map.
     pub version: u64,
     /// All nodes that belong to the cluster, or did.
     pub nodes: Vec<MapNode>,
@@ -101,107 +99,107 @@ pub struct ClusterMap {
 pub struct MapNode {
     /// Which node, and where it listens.
     pub address: NodeAddress,
-    /// The number by which its disk is known.
+    /// Its disk id.
     pub store: u128,
-    /// Where it is in its life.
+    /// Its state.
     pub life: NodeLife,
 }
 
-/// Asks the control plane to change the life of a node.
+/// Asks the control plane to change a node's state.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct ChangeNode {
     /// The node.
     pub node: NodeId,
-    /// What becomes of it.
+    /// The change.
     pub change: NodeChange,
 }
 
-/// What an operator does with a node.
+/// An operator's action on a node.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeChange {
-    /// Its copies are moved to other nodes, so that it can be switched off.
+    /// Moves its replicas to other nodes, so that it can be shut down.
     Drain,
-    /// It keeps its copies after all, and takes new ones.
+    /// Cancels a drain.
     KeepOn,
-    /// It never comes back. This is refused while it holds copies that are needed, unless it is down.
+    /// Removes it permanently. Rejected while it holds needed replicas, unless it is down.
     Remove,
 }
 
-/// Asks the control plane how the cluster is.
+/// Requests the cluster's status.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct DescribeCluster {}
 
-/// The answer to [`DescribeCluster`].
+/// The response to [`DescribeCluster`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct ClusterState {
     /// The nodes, by id.
     pub nodes: Vec<NodeState>,
-    /// How many copies each partition should have: as many as there are zones for, at most three.
+    /// The replication factor: as many as the zones allow, at most three.
     pub copies_wanted: u8,
-    /// How many partitions have no whole copy on a node that runs, how many have one, two, and three.
+    /// Numbers of partitions with 0, 1, 2 and 3 intact replicas on running nodes.
     pub partitions: [u64; 4],
-    /// How many partitions have a member that stands in for a copy with the recent log only.
+    /// Partitions in which a log replica stands in for a full one.
     pub stand_ins: u64,
-    /// The copies that are to be made, if there are any.
+    /// Re-replication progress, if any is pending.
     pub healing: Option<HealingState>,
-    /// Some of the partitions that lack copies, those with the fewest first.
+    /// Some under-replicated partitions, fewest replicas first.
     pub endangered: Vec<EndangeredPartition>,
-    /// What cannot be done at the moment, and why, in words for a person.
+    /// Human-readable descriptions of blocked work, with the reasons.
     pub waiting: Vec<String>,
-    /// How long a node may be down before its copies are made on others, in milliseconds.
+    /// How long a node may be down before its replicas are recreated elsewhere, in milliseconds.
     pub replace_after_ms: u64,
 }
 
-/// A node, and how it is.
+/// A node's status.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct NodeState {
     /// Which node, and where it listens.
     pub address: NodeAddress,
-    /// Where it is in its life.
+    /// Its state.
     pub life: NodeLife,
-    /// For how long, in milliseconds; nothing if nobody has written down since when.
+    /// Milliseconds in that state; `None` if not recorded.
     pub life_ms: Option<u64>,
-    /// How long it has been silent, in milliseconds.
+    /// Milliseconds since its last heartbeat.
     pub silent_ms: u64,
-    /// Copies that the catalogue places there and that are still needed.
+    /// Replicas that the catalogue assigns to it and that are still needed.
     pub copies: u64,
-    /// What its shards hold and do, taken together, as they reported last.
+    /// The sum of its shards' last reported loads.
     pub load: ShardLoad,
 }
 
-/// How far the making of missing copies has come.
+/// Re-replication progress.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HealingState {
-    /// Copies still to be made.
+    /// Replicas still to create.
     pub left: u64,
-    /// Copies made since some were missing first, and those still to be made.
+    /// Replicas created since re-replication began, plus those remaining.
     pub total: u64,
-    /// How long the rest will take at the pace so far, in milliseconds; nothing before the first copy is made.
+    /// Estimated milliseconds remaining at the rate so far; `None` until the first replica is done.
     pub left_ms: Option<u64>,
 }
 
-/// A partition that lacks copies.
+/// An under-replicated partition.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct EndangeredPartition {
     /// Which one.
     pub partition: PartitionId,
-    /// Its whole copies on nodes that run. Replicas that are out of sync do not count.
+    /// Its intact, in-sync replicas on running nodes.
     pub copies: u8,
-    /// Its members on nodes that run, those with the recent log only included.
-    /// Replicas that are quarantined or receiving a snapshot do not count.
+    /// Its members on running nodes, including log replicas. Replicas that are quarantined or receiving a snapshot do
+    /// not count.
     pub voters: u8,
-    /// The nodes whose copies have to be made elsewhere.
+    /// The nodes whose replicas must be recreated elsewhere.
     pub lost: Vec<NodeId>,
 }
 
 impl ClusterState {
-    /// How many of the endangered partitions take no writes, because most of their members are on nodes that do not run.
+    /// How many under-replicated partitions reject writes because a majority of their members is down.
     pub fn without_quorum(&self) -> usize {
         self.endangered.iter().filter(|partition| !self.has_quorum(partition)).count()
     }
 
-    /// A group has one member or three, and a copy on a node that does not run is lost. So the last voter is the only
-    /// member of its group if nothing is lost with such a node, and no second replica is named.
+    /// A group has one member or three, and a replica on a stopped node counts as lost. So a single voter is the
+    /// group's only member if no replica is lost that way and no second one is listed.
     fn has_quorum(&self, partition: &EndangeredPartition) -> bool {
         let runs = |id: &NodeId| {
             let node = self.nodes.iter().find(|node| node.address.id == *id);

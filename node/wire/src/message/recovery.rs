@@ -1,5 +1,4 @@
-//! Messages about archives: what cores are to send there, tables that can be restored to any second, and tables that are
-//! being restored.
+//! Archive messages: upload commands, point-in-time recovery and restores.
 
 use super::{ArchivedKeyRange, CreateTable, KeyRange};
 use evenkeel_model::catalogue::{Restored, SettingsChange};
@@ -9,9 +8,8 @@ use rkyv::rend::unaligned::u64_ule;
 use rkyv::with::InlineAsBox;
 use rkyv::{Archive, Serialize};
 
-/// Has the leader of a partition's group see to it that no later entry can have this time or an earlier one, and that the
-/// archive has everything up to there. The answer is [`Done`](super::Done); until then the request is refused as
-/// overloaded and may be repeated.
+/// Tells a partition's leader to close this time, so that all future entries are later, and to archive everything up to
+/// it. Returns [`Done`](super::Done); until then it is rejected as overloaded and may be retried.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct ArchiveUpTo {
     /// The partition.
@@ -22,85 +20,83 @@ pub struct ArchiveUpTo {
     pub time: Timestamp,
 }
 
-/// Has a founder of a new group made, with content from an archive. The answer is [`Done`](super::Done) once the
-/// member is there; until then the request is refused as overloaded, with words on how far it is, and may be repeated.
+/// Creates an initial member of a new group from archived content. Returns [`Done`](super::Done) once it exists; until
+/// then it is rejected as overloaded, with a progress message, and may be retried.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct BeginWithContent<'a> {
     /// The partition.
     pub partition: PartitionId,
-    /// The number by which the disk of the receiving node is known, drawn when the disk was formatted.
+    /// The receiving node's disk id.
     pub store: u128,
     /// The partition's row of the catalogue, as a stored item.
     #[rkyv(with = InlineAsBox)]
     pub row: &'a [u8],
-    /// The content. Only what the partition owns of it is taken.
+    /// The source. Only keys in the partition's range are loaded.
     pub source: Source,
 }
 
-/// Asks a core what of its log is in the archive.
+/// Requests a core's archiving progress.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct AskArchive {}
 
-/// The answer to [`AskArchive`].
+/// The response to [`AskArchive`].
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveState {
-    /// Whether an archive is kept.
+    /// Whether archiving is on.
     pub is_on: bool,
-    /// What was written on the core before this time, in milliseconds since the Unix epoch, is in the archive or will be
-    /// in moments.
+    /// The Unix time in milliseconds before which all the core's writes are archived or can be at once.
     pub sent_ms: u64,
-    /// About how much of the log is not there yet.
+    /// Estimated WAL bytes not yet archived.
     pub unsent_bytes: u64,
-    /// How often seconds of a partition were lost to the archive, since the start.
+    /// Gaps recorded since startup.
     pub gaps: u64,
-    /// How often the archive and all copies of a partition were found to differ, since the start.
+    /// Times since startup that all replicas of a partition differed from the archive.
     pub differences: u64,
-    /// Why the object store does not do its work, if so.
+    /// The object store's current error, if any.
     pub failure: Option<String>,
 }
 
-/// Asks for a table's point-in-time recovery, and changes it first if that is wanted.
+/// Optionally updates a table's point-in-time recovery settings, then returns them.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct ChangeRecovery {
     /// The table.
     pub table: String,
-    /// What is wanted.
+    /// The update, if any.
     pub change: Option<RecoveryChange>,
 }
 
 /// A change of a table's point-in-time recovery.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecoveryChange {
-    /// It can be restored no more.
+    /// Disables it.
     Off,
-    /// It can be restored to any second of so many days; as many as before, or 35, if nothing is said.
+    /// Enables it with a window of this many days. The default is the previous window, or 35.
     On(Option<u16>),
 }
 
-/// The answer to [`ChangeRecovery`].
+/// The response to [`ChangeRecovery`].
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recovery {
     /// The table.
     pub table: TableId,
-    /// For how many days it can be restored; nothing while that is off.
+    /// The recovery window in days; `None` if disabled.
     pub days: Option<u16>,
-    /// The first time to which it can be restored, in milliseconds since the Unix epoch; nothing until the archive has
-    /// all partitions.
+    /// The earliest restorable time, in Unix milliseconds; `None` until all partitions are archived.
     pub earliest_ms: Option<u64>,
-    /// The last one.
+    /// The latest restorable time.
     pub latest_ms: Option<u64>,
 }
 
-/// Asks for a place in the archive at which all partitions of a table are as of one time.
+/// Requests a restore point: all of a table's partitions archived as of one time.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct CutTable {
     /// The table.
     pub table: String,
-    /// The time; now if nothing is said.
+    /// The time; `None` for now.
     pub time: Option<Timestamp>,
 }
 
-/// The answer to [`CutTable`].
+/// The response to [`CutTable`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct TableCut {
     /// The table's row of the catalogue, as a stored item.
@@ -111,69 +107,68 @@ pub struct TableCut {
     pub parts: Vec<Part>,
 }
 
-/// Asks the control plane to make a table whose partitions begin with content. The answer is [`Table`](super::Table).
+/// Asks the control plane to create a table from archived content. Returns [`Table`](super::Table).
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct RestoreTable {
     /// The table.
     pub table: CreateTable,
     /// Its settings.
     pub settings: SettingsChange,
-    /// What its partitions do besides keeping items, as an item; empty for nothing.
+    /// Its table features, encoded as an item; empty for none.
     pub duties: Vec<u8>,
-    /// Where it comes from.
+    /// The restore source.
     pub restored: Restored,
     /// Its content, in the order of keys.
     pub parts: Vec<Part>,
 }
 
-/// Asks how far the restore of a table is.
+/// Requests the progress of a table's restore.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct AskRestore {
     /// The table.
     pub table: String,
 }
 
-/// The answer to [`AskRestore`].
+/// The response to [`AskRestore`].
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restoring {
     /// How many partitions the table has.
     pub partitions: u64,
     /// How many of them have their content.
     pub loaded: u64,
-    /// How many have enough copies: all, or two while a zone is away.
+    /// How many have enough replicas: all, or two while a zone is down.
     pub whole: u64,
-    /// How much is to be read, about.
+    /// Estimated total bytes to read.
     pub bytes: u64,
     /// How much of that was read.
     pub bytes_done: u64,
-    /// What it waits for, in words for a person.
+    /// Human-readable descriptions of what it is waiting for.
     pub waits: Vec<String>,
 }
 
-/// Asks the leader of a partition's group to compare what it holds with what the archive gives, or how far such a
-/// comparison has come.
+/// Asks a partition's leader to compare its content with the archive, or to report progress.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct CompareReference {
     /// The partition.
     pub partition: PartitionId,
     /// Its generation, as the sender knows it.
     pub generation: Generation,
-    /// Whether to begin a comparison, unless one is under way.
+    /// Whether to start a comparison, unless one is running.
     pub begin: bool,
 }
 
-/// The answer to [`CompareReference`]: the last comparison.
+/// The response to [`CompareReference`]: the last comparison.
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReferenceCompared {
     /// Counts the comparisons of this leader; 0 if there was none.
     pub number: u64,
-    /// Whether it is over.
+    /// Whether it has finished.
     pub is_over: bool,
     /// The slot at which they are compared; 0 before there is one.
     pub slot: Slot,
     /// Items compared.
     pub items: u64,
-    /// Ranges of encoded keys that hold what differs.
+    /// Encoded key ranges that contain the differences.
     pub ranges: Vec<KeyRange>,
     /// Why it could not be finished, if so.
     pub failure: Option<String>,

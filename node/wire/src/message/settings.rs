@@ -1,10 +1,10 @@
-//! What partitions are told of their table, and what they know of it.
+//! Messages that set and query a partition's table settings.
 
 use evenkeel_model::catalogue::PartitionSettings;
 use evenkeel_model::{Generation, PartitionId};
 use rkyv::{Archive, Serialize};
 
-/// Tells the leader of a partition's group the settings of its table. The answer is [`Done`](super::Done) once the
+/// Tells the leader of a partition's group the settings of its table. The response is [`Done`](super::Done) once the
 /// group has chosen them, or has newer ones.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct RenewSettings {
@@ -16,7 +16,7 @@ pub struct RenewSettings {
     pub settings: PartitionSettings,
 }
 
-/// Asks the leader of a partition's group what it knows of its table.
+/// Requests the table settings that a partition's leader has.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct AskSettings {
     /// The partition.
@@ -25,7 +25,7 @@ pub struct AskSettings {
     pub generation: Generation,
 }
 
-/// The answer to [`AskSettings`].
+/// The response to [`AskSettings`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct KnownSettings {
     /// The settings.

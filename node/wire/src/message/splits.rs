@@ -1,28 +1,28 @@
-//! What shards, the control plane and operators say about partitions that take too much, and how they are split.
+//! Messages about hot partitions and splits.
 
 use evenkeel_model::units::Usage;
 use evenkeel_model::{Generation, PartitionId, Place};
 use rkyv::{Archive, Serialize};
 
-/// What the leaders on a shard want to have split. Nothing is promised: whoever still wants it says so again.
+/// Split requests from a shard's leaders. Best effort: the sender repeats those that still apply.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShardWishes {
     /// The shard.
     pub place: Place,
-    /// The wishes, the most urgent first.
+    /// The requests, most urgent first.
     pub wishes: Vec<SplitWish>,
 }
 
-/// A partition that its leader wants to have split.
+/// A leader's request to split its partition.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct SplitWish {
     /// The partition.
     pub partition: PartitionId,
     /// Its generation.
     pub generation: Generation,
-    /// The least encoded key of the right half.
+    /// The right child's lower bound.
     pub key: Vec<u8>,
-    /// Why.
+    /// The reason.
     pub reason: SplitReason,
 }
 
@@ -35,30 +35,30 @@ pub enum SplitReason {
     Size,
 }
 
-/// Tells the leader of a partition's group to split it. The answer is [`Parted`] once the halves have taken its place;
-/// until then the request is refused as overloaded and may be repeated.
+/// Tells a partition's leader to split it. Returns [`Parted`] once the children have replaced it; until then it is
+/// rejected as overloaded and may be retried.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct SplitPartition {
     /// The partition.
     pub partition: PartitionId,
     /// Its generation.
     pub generation: Generation,
-    /// The least encoded key of the right half.
+    /// The right child's lower bound.
     pub key: Vec<u8>,
-    /// The id of the left half.
+    /// The left child's id.
     pub left: PartitionId,
-    /// The id of the right half.
+    /// The right child's id.
     pub right: PartitionId,
 }
 
-/// The answer to [`SplitPartition`]: the group has agreed on these halves, and they are there.
+/// The response to [`SplitPartition`]: the split is chosen and the children exist.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Parted {
-    /// The rows of the catalogue for the left half and the right half, as stored items.
+    /// The catalogue rows of the left and right child, as stored items.
     pub rows: [Vec<u8>; 2],
 }
 
-/// Asks the leader of a partition's group which keys take the most.
+/// Requests a partition's hottest keys from its leader.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct AskHeat {
     /// The partition.
@@ -67,42 +67,42 @@ pub struct AskHeat {
     pub generation: Generation,
 }
 
-/// The answer to [`AskHeat`].
+/// The response to [`AskHeat`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Heat {
-    /// Capacity units that the partition takes in a second, on the average of the last seconds.
+    /// Capacity units used per second, averaged over the last few seconds.
     pub used: Usage,
-    /// The part of the requests that it refused because of that, in thousandths.
+    /// The fraction of requests throttled, in thousandths.
     pub refused_permille: u16,
     /// What is being done about it.
     pub remedy: Remedy,
-    /// The keys that take the most, in order.
+    /// The hottest keys, in order.
     pub keys: Vec<HotKey>,
 }
 
-/// What is done about a partition that takes much.
+/// The action taken on a hot partition.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// Nothing: it takes no more than it may.
+    /// None: it is within its limit.
     NotNeeded,
-    /// Nothing yet: it has taken much for a moment only.
+    /// None yet: it has been hot only briefly.
     Watched,
     /// It is about to be split.
     Split,
-    /// Nothing: one key takes most of it, and a key cannot be split.
+    /// None: one key has most of the load and cannot be split.
     OneKey,
-    /// Nothing: the load moves through the keys in their order, so it would soon have left either half.
+    /// None: the load moves sequentially through the keys, so a split would not spread it.
     Moves,
 }
 
-/// A key that takes much.
+/// A hot key.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct HotKey {
-    /// The encoded key, or its beginning.
+    /// The encoded key, possibly truncated.
     pub key: Vec<u8>,
-    /// Whether that is all of it.
+    /// Whether the key is complete.
     pub is_whole: bool,
-    /// Its part of what the partition takes, in thousandths.
+    /// Its fraction of the partition's load, in thousandths.
     pub permille: u16,
 }
 

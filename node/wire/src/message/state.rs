@@ -1,14 +1,13 @@
-//! Questions about a shard and its members of groups, and the answer that names another member.
+//! Status requests about a shard and its replicas, and redirects.
 
 use evenkeel_model::{Ballot, Generation, PartitionId, Seat, Slot};
 use rkyv::{Archive, Serialize};
 
-/// Asks nothing: a live node acknowledges that it has arrived, and that is enough.
+/// A liveness probe. The transport's acknowledgement is the only response.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct Ping {}
 
-/// The answer to a request that only another member of the partition's group can carry out; nothing was
-/// done.
+/// The response to a request that another member must serve. The request had no effect.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Redirect {
     /// The member that leads, if this one knows.
@@ -17,7 +16,7 @@ pub struct Redirect {
     pub members: Members,
 }
 
-/// The members of a group between two changes.
+/// One version of a group's membership.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Members {
     /// Counts the changes since the group began.
@@ -37,7 +36,7 @@ pub struct PartitionStatistics {
     pub generation: Generation,
 }
 
-/// The answer to [`PartitionStatistics`].
+/// The response to [`PartitionStatistics`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct PartitionCounts {
     /// Items.
@@ -46,7 +45,7 @@ pub struct PartitionCounts {
     pub bytes: u64,
 }
 
-/// Asks a shard what its member of a partition's group is, and how far it is.
+/// Requests the role and progress of a shard's replica of a partition.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct PartitionState {
     /// The partition.
@@ -55,14 +54,14 @@ pub struct PartitionState {
     pub generation: Generation,
 }
 
-/// The answer to [`PartitionState`].
+/// The response to [`PartitionState`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ReplicaState {
     /// The member's number.
     pub member: u32,
     /// Whether it leads.
     pub leads: bool,
-    /// Whether it is sure that it leads, and so answers reads.
+    /// Whether it holds the leader lease, and so serves reads.
     pub leased: bool,
     /// Whether a chosen swap has removed it.
     pub removed: bool,
@@ -74,7 +73,7 @@ pub struct ReplicaState {
     pub end: Slot,
     /// The greatest timestamp in its log, in nanoseconds since the Unix epoch.
     pub timestamp_ns: u64,
-    /// The last mark at which a merge has ended, since the start of its node; 0 for none.
+    /// The last consistency point at which a flush ended since the node started; 0 for none.
     pub marked: Slot,
     /// The sum of the items' hashes there, modulo 2^128.
     pub content_hash: u128,
@@ -86,23 +85,23 @@ pub struct ReplicaState {
     pub redirect: Redirect,
 }
 
-/// Asks the leader of a partition to compare what its members hold, or how far a comparison has come.
+/// Asks a partition's leader to compare its replicas, or to report progress.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ComparePartition {
     /// The partition.
     pub partition: PartitionId,
     /// Its generation, as the sender knows it.
     pub generation: Generation,
-    /// Whether to begin a comparison, unless one is under way.
+    /// Whether to start a comparison, unless one is running.
     pub begin: bool,
 }
 
-/// The answer to [`ComparePartition`]: the last comparison.
+/// The response to [`ComparePartition`]: the last comparison.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Compared {
     /// Counts the comparisons of this leader; 0 if there was none.
     pub number: u64,
-    /// Whether it is over.
+    /// Whether it has finished.
     pub is_over: bool,
     /// The slot at which members are compared; 0 before there is one.
     pub mark: Slot,
@@ -112,28 +111,28 @@ pub struct Compared {
     pub member_count: u32,
     /// Members that differ.
     pub differences: Vec<Differing>,
-    /// The members that copy their content again.
+    /// The members being repaired by snapshot transfer.
     pub copying: Vec<u32>,
     /// Why it could not be finished, if so.
     pub failure: Option<String>,
 }
 
-/// Two members that do not hold the same.
+/// Two members whose content differs.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Differing {
     /// The leader.
     pub leader: u32,
     /// The other one.
     pub member: u32,
-    /// The ranges of encoded keys that hold all that differs.
+    /// Encoded key ranges that contain all differences.
     pub ranges: Vec<KeyRange>,
 }
 
 /// A range of encoded keys.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
-    /// The least key.
+    /// Inclusive lower bound.
     pub lower: Vec<u8>,
-    /// The least key behind it; nothing for no bound.
+    /// Exclusive upper bound; `None` if unbounded.
     pub upper: Option<Vec<u8>>,
 }

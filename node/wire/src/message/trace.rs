@@ -1,15 +1,15 @@
-//! Requests that are followed on their way, and what each process has noted of them.
+//! Request tracing messages.
 //!
-//! A traced request travels as a whole frame in a [`Traced`], so that requests which nobody follows carry nothing for
-//! it. A node that does not know this kind refuses it, and the request is sent again without.
+//! A traced request is wrapped as a complete frame in [`Traced`], so untraced requests have no overhead. If a node
+//! rejects this kind as unknown, the request is resent unwrapped.
 
 use rkyv::with::InlineAsBox;
 use rkyv::{Archive, Serialize};
 
-/// A request for items that is followed. Its answer is that of the request.
+/// A traced item request. The response is that of the inner request.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Traced<'a> {
-    /// The id by which the request is known.
+    /// The trace id.
     #[rkyv(with = InlineAsBox)]
     pub id: &'a str,
     /// The request, a whole frame.
@@ -17,12 +17,12 @@ pub struct Traced<'a> {
     pub frame: &'a [u8],
 }
 
-/// What one process has noted of a traced request.
+/// One process's part of a trace.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct TracePart {
-    /// The process, in words.
+    /// A human-readable process name.
     pub place: String,
-    /// Whether the request came from there, and went on to the others.
+    /// Whether the request originated there.
     pub is_origin: bool,
     /// When it began, by its own clock: microseconds since the Unix epoch.
     pub began_us: u64,
@@ -30,16 +30,16 @@ pub struct TracePart {
     pub steps: Vec<TraceStep>,
 }
 
-/// Something that happened to a traced request.
+/// An event in a trace.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct TraceStep {
     /// Nanoseconds since its part began.
     pub after_ns: u64,
-    /// What happened, in words.
+    /// The event's description.
     pub what: String,
 }
 
-/// Gives a node a part to keep, for whoever asks for it with [`FindTrace`].
+/// Stores a trace part on a node, for [`FindTrace`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct KeepTrace {
     /// The id of the request.
@@ -48,35 +48,35 @@ pub struct KeepTrace {
     pub part: TracePart,
 }
 
-/// Asks a node what it has kept of a traced request.
+/// Requests a node's parts of a trace.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct FindTrace {
     /// The id of the request.
     pub id: String,
 }
 
-/// The answer to [`FindTrace`].
+/// The response to [`FindTrace`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct TraceParts {
     /// What the node has, oldest first.
     pub parts: Vec<TracePart>,
 }
 
-/// Asks a node for the slowest requests of which it has kept what their origin noted.
+/// Requests the slowest requests whose origin part a node stores.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct AskSlowest {
     /// How many are wanted.
     pub count: u32,
 }
 
-/// The answer to [`AskSlowest`].
+/// The response to [`AskSlowest`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Slowest {
     /// The requests, the slowest first.
     pub requests: Vec<SlowRequest>,
 }
 
-/// A request that was followed, in short.
+/// The summary of a traced request.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct SlowRequest {
     /// Its id, for [`FindTrace`].
@@ -87,7 +87,7 @@ pub struct SlowRequest {
     pub began_us: u64,
     /// How long it took, in nanoseconds.
     pub took_ns: u64,
-    /// What it was: the first thing that was noted.
+    /// Its description: the first recorded event.
     pub what: String,
 }
 

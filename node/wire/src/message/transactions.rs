@@ -1,35 +1,35 @@
-//! Transactions: several writes that are made together or not at all, and several items read as of one moment.
+//! Transactions: atomic multi-item writes and consistent multi-item reads.
 
 use evenkeel_model::{Generation, PartitionId};
 use rkyv::with::{InlineAsBox, Map};
 use rkyv::{Archive, Serialize};
 
-/// Has a partition check the actions of a transaction on its items, and keep what they make of them until the decision. The
-/// answer is [`Prepared`].
+/// Asks a partition to validate a transaction's actions and hold their results until the decision. Returns
+/// [`Prepared`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Prepare<'a> {
     /// The partition.
     pub partition: PartitionId,
     /// Its generation, as the sender knows it.
     pub generation: Generation,
-    /// The number of this attempt, drawn at random.
+    /// This attempt's random id.
     pub transaction: u128,
-    /// Nanoseconds since the Unix epoch by the coordinator's clock; greater than all that it has heard of.
+    /// The coordinator's time in Unix nanoseconds; greater than every timestamp it has seen.
     pub time: u64,
-    /// All actions are here: what holds is written at once.
+    /// Whether all actions are in this message, so that they commit in one phase.
     pub is_alone: bool,
-    /// What the request is known by, the same in all partitions.
+    /// The request's idempotency key, the same in all partitions.
     pub request: RequestName,
-    /// Whether the first action of the request is here. Then its name is kept here too, behind that action's item.
+    /// Whether this includes the request's first action. The token is then stored here, after that action's item.
     pub has_first: bool,
-    /// The actions, each on another item.
+    /// The actions, each on a different item.
     pub actions: Vec<TransactAction<'a>>,
 }
 
-/// What a request for a transaction is known by when it is repeated.
+/// Identifies a transaction request across retries.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestName {
-    /// The name that the caller has given it.
+    /// The client's idempotency token.
     pub token: u128,
     /// A hash of its actions.
     pub hash: u64,
@@ -40,19 +40,19 @@ pub struct RequestName {
 pub struct TransactAction<'a> {
     /// What it does.
     pub kind: ActionKind,
-    /// Whether the answer to a failed condition shall carry the item that failed it. If the table has indexes, the answer to
-    /// a write that can be made carries the item before too, which nodes of earlier releases leave out.
+    /// Whether a failed condition returns the current item. On a table with indexes, a valid write then also returns
+    /// the old item, except from earlier releases.
     pub return_old_on_failure: bool,
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
-    /// Of a put the item, of an update the key attributes, as `model::encode_item` made them.
+    /// A put's item or an update's key attributes, encoded by `model::encode_item`.
     #[rkyv(with = Map<InlineAsBox>)]
     pub item: Option<&'a [u8]>,
-    /// Of an update what is changed, as `expression::Update::encode` made it.
+    /// An update's program, encoded by `expression::Update::encode`.
     #[rkyv(with = Map<InlineAsBox>)]
     pub program: Option<&'a [u8]>,
-    /// The condition that the present item must meet, as `expression::Condition::encode` made it.
+    /// The condition that the present item must meet, encoded by `expression::Condition::encode`.
     #[rkyv(with = Map<InlineAsBox>)]
     pub condition: Option<&'a [u8]>,
 }
@@ -67,60 +67,59 @@ pub enum ActionKind {
     Put = 1,
     /// It removes the item.
     Delete = 2,
-    /// It changes the item, or makes it.
+    /// It updates or creates the item.
     Update = 3,
 }
 
-/// The answer to [`Prepare`].
+/// The response to [`Prepare`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Prepared<'a> {
-    /// What has become of it.
+    /// The outcome.
     pub state: PreparedState,
     /// The greatest time in the partition's log, in nanoseconds since the Unix epoch.
     pub latest: u64,
-    /// What was found of each action, in order; nothing if they were not looked at.
+    /// One result per action, in order; empty if they were not evaluated.
     pub reasons: Vec<Reason<'a>>,
 }
 
-/// What has become of the actions of a transaction in one partition.
+/// The outcome of a prepare in one partition.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum PreparedState {
-    /// The items wait for the decision.
+    /// Prepared, awaiting the decision.
     Ready = 0,
-    /// Everything is written, because all actions were there.
+    /// Committed in one phase.
     Done = 1,
-    /// The request of this name was carried out before.
+    /// A request with this token was already committed.
     Before = 2,
-    /// The same, and it had other actions.
+    /// The same, but with different actions.
     OtherRequest = 3,
-    /// The request of this name is under way.
+    /// A request with this token is in progress.
     InProgress = 4,
     /// See the reasons; nothing is prepared.
     Refused = 5,
-    /// The time does not suit: it should be a little above the latest one.
+    /// The timestamp was rejected; retry with one slightly above the latest.
     OtherTime = 6,
-    /// Not all keys are there any more, or one entry cannot hold it all: the actions must be grouped anew, in smaller
-    /// groups.
+    /// Some keys have moved, or the actions exceed one entry. They must be regrouped into smaller groups.
     Apart = 7,
 }
 
-/// Why an action was not carried out.
+/// Why an action was rejected.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Reason<'a> {
-    /// In short.
+    /// The code.
     pub code: ReasonCode,
-    /// In words for the caller; empty where the code says it all.
+    /// A message for the caller; empty if the code suffices.
     pub message: String,
     /// The size by which the action is charged.
     pub bytes: u32,
-    /// The item that failed the condition, if it was asked for and there is one. Where nothing is wrong, the item before, by
-    /// which the write is charged in indexes; clients of earlier releases do not look at it there.
+    /// The item that failed the condition, if requested and present. On success, the old item, used to charge index
+    /// writes; earlier clients ignore it then.
     #[rkyv(with = Map<InlineAsBox>)]
     pub old: Option<&'a [u8]>,
 }
 
-/// Why an action was not carried out, in short.
+/// An action's cancellation code.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ReasonCode {
@@ -128,37 +127,36 @@ pub enum ReasonCode {
     None = 0,
     /// Its condition does not hold.
     ConditionFailed = 1,
-    /// Another transaction is under way for its item.
+    /// Another transaction is in progress on its item.
     Conflict = 2,
-    /// It cannot be made of the present item.
+    /// It is invalid for the current item.
     Invalid = 3,
-    /// There would be too much data with its partition key.
+    /// The item collection would exceed its size limit.
     CollectionFull = 4,
     /// The key of an index would be empty.
     EmptyIndexKey = 5,
 }
 
-/// Carries out the decision about what a partition has prepared. The answer is [`Done`](super::Done), also if there is
-/// nothing of that number.
+/// Commits or aborts a partition's prepared actions. Returns [`Done`](super::Done), even for an unknown transaction.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Finish<'a> {
     /// The partition.
     pub partition: PartitionId,
     /// Its generation, as the sender knows it.
     pub generation: Generation,
-    /// The number of the attempt.
+    /// The attempt's id.
     pub transaction: u128,
-    /// Whether the items are written, and not dropped.
+    /// Whether to commit rather than abort.
     pub commits: bool,
-    /// When it was decided: greater than all that the groups have answered as [`Prepared::latest`]. A restore to a time
-    /// has the whole transaction if this is not later, and else nothing of it.
+    /// The decision time, greater than every participant's [`Prepared::latest`]. A restore to this time or later
+    /// includes the entire transaction; an earlier one includes none of it.
     pub decided: u64,
-    /// The encoded key of one of them.
+    /// The encoded key of one of the prepared items.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
 }
 
-/// Reads several items of a partition for a transaction. It is refused if another one is under way for one of them.
+/// Reads several items of a partition for a transaction. Rejected if another transaction is in progress on one of them.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct GetTogether {
     /// The partition.
@@ -169,16 +167,16 @@ pub struct GetTogether {
     pub keys: Vec<Vec<u8>>,
 }
 
-/// The answer to [`GetTogether`].
+/// The response to [`GetTogether`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct FoundTogether<'a> {
-    /// Whether nothing was applied between the first read and the last: then these are the items as of one moment.
+    /// Whether nothing was applied between the first read and the last, so that the items form a snapshot.
     pub is_steady: bool,
     /// The items in the order of the keys.
     pub items: Vec<Versioned<'a>>,
 }
 
-/// An item, or that there is none, as of some version.
+/// An item or its absence, with a version.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Versioned<'a> {
     /// The slot of its last write. For an absent item, a slot that changes whenever its key is deleted.

@@ -1,13 +1,13 @@
-//! Which program a node runs, and which versions of the formats that nodes share it speaks.
+//! A node's software version and supported format versions.
 
 use crate::frame::{LINKS, REQUESTS, Spoken};
 use rkyv::{Archive, Serialize};
 
-/// Asks a node which versions it speaks. Programs from before there was this question refuse it.
+/// Requests a node's versions. Releases that predate this request reject it.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct AskVersions {}
 
-/// The answer to [`AskVersions`].
+/// The response to [`AskVersions`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Versions {
     /// The version of the program.
@@ -16,17 +16,17 @@ pub struct Versions {
     pub requests: Spoken,
     /// The versions of frames between cores.
     pub links: Spoken,
-    /// The version of its log.
+    /// Its WAL format version.
     pub log: u16,
 }
 
-/// Has a core write its log in the latest version from now on. To be sent when every program of the cluster reads it:
-/// there is no way back. The answer is [`Done`](super::Done), once a frame of that version is durable.
+/// Switches a core's WAL to the latest format. Irreversible: send it only once every process in the cluster reads that
+/// format. Returns [`Done`](super::Done) once a frame of that version is durable.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct AdoptFormats {}
 
 impl Versions {
-    /// Those of this program, whose log has this version.
+    /// This program's versions, with the given WAL version.
     pub fn own(log: u16) -> Versions {
         Versions { program: env!("CARGO_PKG_VERSION").to_owned(), requests: REQUESTS, links: LINKS, log }
     }

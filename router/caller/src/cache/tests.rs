@@ -1,4 +1,4 @@
-//! What the cache keeps of answers in any order, and what it lets go of.
+//! Tests of out-of-order responses and eviction.
 
 use super::*;
 use evenkeel_model::{Ballot, Generation, KeyAttribute, KeySchema, KeyType, PartitionId, encode_item};
@@ -37,7 +37,7 @@ fn told(table: u64, partition: u64, range: (&str, Option<&str>), round: u64, lea
     }
 }
 
-/// What a server answers to a question about the table "berths", whose row this is.
+/// Applies a look-up response for the table "berths" with this row.
 fn ask(cache: &mut RouteCache, row: Option<&[u8]>, route: Option<Whereabouts>) -> Answered {
     let nodes = (1..=3).map(|id| node(id, "db")).collect();
     ask_in(cache, row, route, nodes)
@@ -62,7 +62,7 @@ fn owner(cache: &mut RouteCache, key: &str) -> Option<(u64, u32)> {
     Some((route.partition.0, route.replicas.first().place.node.0))
 }
 
-/// A cache that has been told this of table 5.
+/// A cache holding these routes of table 5.
 fn cache(routes: impl IntoIterator<Item = Whereabouts>) -> RouteCache {
     let (mut cache, row) = (RouteCache::new(100), table(5, TableStatus::Active));
     for route in routes {

@@ -6,12 +6,12 @@ use crate::mistakes::FINISHED_BEFORE_DECIDED;
 use crate::{Error, Heard, Options, Step, Transaction, TransactionHost, Transport, Verdict, join_all};
 use evenkeel_wire::message::{PreparedState, ReasonCode, RequestName};
 
-/// An attempt, and what was learnt in it.
+/// The state of one attempt.
 pub(super) struct Attempt<'a, H: TransactionHost> {
     pub(super) host: &'a H,
     pub(super) options: Options<'a, H::Transport>,
     pub(super) actions: &'a [Transact],
-    /// The places of the actions that each partition gets.
+    /// The action indexes for each partition.
     pub(super) groups: Vec<Vec<usize>>,
     pub(super) number: u128,
     pub(super) request: RequestName,
@@ -21,13 +21,13 @@ pub(super) struct Attempt<'a, H: TransactionHost> {
     times: Vec<u64>,
     /// When it was decided; 0 before.
     decided: u64,
-    /// What groups have answered.
+    /// The response of each group.
     answers: Vec<Option<Answer>>,
-    /// Why the first step that was not done was not.
+    /// The error of the first failed step.
     error: Option<Error>,
 }
 
-/// How a step has ended, and the answer of a group that was asked.
+/// A step's result, and the group's response if there is one.
 type Ended = Result<(Heard, Option<Answer>), Error>;
 
 impl<'a, H: TransactionHost> Attempt<'a, H> {
@@ -45,7 +45,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         Attempt { host, options, actions, groups, number, request, time, times, decided, answers, error }
     }
 
-    /// Does all steps; yields what has become of it.
+    /// Runs all steps and returns the outcome.
     pub(super) async fn run(&mut self) -> Verdict {
         let mut transaction = Transaction::new(self.groups.len());
         loop {
@@ -54,7 +54,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
                 return transaction.verdict().unwrap_or(Verdict::Unknown);
             }
             if steps.contains(&Step::Decide) {
-                // Partitions go on from this time, so it is none of a clock that they have not agreed to.
+                // Partitions advance their clocks to this time, so derive it only from times they have accepted.
                 self.decided = (0..self.groups.len()).map(|group| self.clock_of(group)).fold(0, u64::max) + 1;
             }
             let doing: Vec<_> = steps.iter().map(|step| self.run_step(*step)).collect();
@@ -88,7 +88,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         Ok((heard, None))
     }
 
-    /// Has a group carry out the decision. To commit, it is asked for as long as there is time.
+    /// Sends the decision to a group. A commit is retried until the deadline.
     async fn finish(&self, group: usize, commits: bool) -> Result<Heard, Error> {
         let action = &self.actions[self.groups[group][0]];
         let decided = if commits { self.decided } else { 0 };
@@ -96,7 +96,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         let mut backoff = Backoff::default();
         loop {
             let error = match self.host.caller().call(&part, self.options).await {
-                // With its table went what it had prepared.
+                // The prepared writes were deleted with the table.
                 Ok(()) | Err(Error::TableNotFound { .. }) => return Ok(Heard::Done),
                 Err(error) => error,
             };
@@ -106,7 +106,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         }
     }
 
-    /// Takes note of how a step has ended.
+    /// Records a step's result.
     fn note(&mut self, step: Step, ended: Ended) -> Heard {
         match ended {
             Ok((heard, answer)) => {
@@ -120,7 +120,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
                     Error::OutcomeUnknown { .. } => Heard::Lost,
                     _ => Heard::Refused,
                 };
-                // Why it is cancelled is known by then.
+                // The cancellation reason is already known by then.
                 if !matches!(step, Step::Finish(_, false)) {
                     self.error.get_or_insert(error);
                 }
@@ -160,7 +160,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         self.groups.iter().map(Vec::len).max().unwrap_or(0)
     }
 
-    /// What groups have said of each action.
+    /// The reason reported for each action.
     fn said(&self) -> Vec<TransactReason> {
         let nothing = TransactReason { code: ReasonCode::None, message: String::new(), old: None, bytes: 0 };
         let mut said = vec![nothing; self.actions.len()];
@@ -173,22 +173,22 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         said
     }
 
-    /// Why nothing was written, for each action.
+    /// The cancellation reason of each action.
     ///
     /// # Errors
-    /// A step could not be done, so that nobody knows that of all actions.
+    /// If a step failed, so that some reasons are unknown.
     pub(super) fn reasons(&mut self) -> Result<Vec<TransactReason>, Error> {
         self.error.take().map_or_else(|| Ok(self.said()), Err)
     }
 
-    /// That all is written, with what is known of the items before.
+    /// The committed outcome, with any known old items.
     pub(super) fn done(&self) -> Transacted {
         let each = self.actions.iter().zip(self.said());
         let (bytes, old) = each.map(|(action, said)| (action.new_bytes().max(said.bytes), said.old)).unzip();
         Transacted::Done { bytes, old }
     }
 
-    /// The error if nobody knows what has become of it.
+    /// The error for an unknown outcome.
     pub(super) fn unknown(&mut self) -> Error {
         match self.error.take() {
             Some(error @ Error::OutcomeUnknown { .. }) => error,

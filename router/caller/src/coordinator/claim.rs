@@ -75,7 +75,7 @@ impl<'a, H: TransactionHost> Claim<'a, H> {
         loop {
             let found: Row = match self.create(own).await {
                 Err(Error::ConditionFailed { old: Some(old), .. }) => old.to().map_err(Error::internal)?,
-                // Ask again if the answer lacks the row.
+                // Retry if the response lacks the row.
                 Err(Error::ConditionFailed { old: None, .. }) => continue,
                 created => return created.map(|()| true),
             };

@@ -1,4 +1,4 @@
-//! Items by the partitions that own them, for requests that are about several at once.
+//! Groups the items of a multi-item request by partition.
 
 use crate::request::check_payload;
 use crate::{Caller, Destination, Error, Options, Transport, join_all};
@@ -6,16 +6,16 @@ use evenkeel_model::PartitionId;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::limits::TRANSACTION_ALONE_BYTES_MAX;
 
-/// What a request says of one item.
+/// One item of a request.
 #[derive(Clone, Copy)]
 pub(crate) struct Part<'a> {
     pub(crate) table: &'a TableRow,
     pub(crate) key: &'a [u8],
-    /// How much there is to send.
+    /// Payload size.
     pub(crate) bytes: usize,
 }
 
-/// Parts for one partition, by their places in the request.
+/// The request indexes of one partition's items.
 struct Group {
     partition: PartitionId,
     bytes: usize,
@@ -35,8 +35,8 @@ impl<'a> Part<'a> {
 }
 
 impl<T: Transport> Caller<'_, T> {
-    /// The places of a request's parts in groups, each of one partition and with so many items at most. They stay in order.
-    /// If the last groups `were_wrong`, this waits until a server has said where each item is.
+    /// Splits item indexes into single-partition groups of bounded size, preserving order. If the previous groups
+    /// `were_wrong`, waits for a fresh look-up of each item.
     pub(crate) async fn grouped(
         self,
         parts: &[Part<'_>],

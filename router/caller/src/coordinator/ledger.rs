@@ -1,5 +1,5 @@
-//! The row by which a transaction over several partitions is decided. It stands in a hidden table, which the first one has
-//! made.
+//! The ledger row that records a multi-partition transaction's decision. The ledger is a hidden table, created on first
+//! use.
 
 use super::Backoff;
 use super::attempt::Attempt;
@@ -45,7 +45,7 @@ pub(super) async fn open(attempt: &Attempt<'_, impl TransactionHost>) -> Result<
     write.run(attempt.host, attempt.options).await.map(|()| Heard::Done)
 }
 
-/// Writes into the row that the transaction is committed, unless somebody has cancelled it.
+/// Marks the row committed, unless the transaction was already cancelled.
 pub(super) async fn decide(
     attempt: &Attempt<'_, impl TransactionHost>,
     decided: u64,
@@ -63,14 +63,14 @@ pub(super) async fn decide(
         };
         let error = match write.run(attempt.host, attempt.options).await {
             Ok(()) => return Ok(Heard::Decided(true)),
-            // Nobody else commits it.
+            // Only this coordinator can commit it.
             Err(Error::ConditionFailed { .. }) if !may_be_done => return Ok(Heard::Decided(false)),
             Err(error @ Error::OutcomeUnknown { .. }) => error,
             Err(error) if !may_be_done => return Err(error),
             Err(error) => {
                 let unknown = Error::OutcomeUnknown { message: error.to_string() };
                 if error == Error::Closed {
-                    // Nobody can be asked any more what the row says.
+                    // The row can no longer be read.
                     return Err(unknown);
                 }
                 unknown
@@ -87,7 +87,7 @@ pub(super) async fn decide(
     }
 }
 
-/// What the row says; nothing if it is gone.
+/// The row's state; `None` if it was deleted.
 async fn state(attempt: &Attempt<'_, impl TransactionHost>) -> Result<Option<State>, Error> {
     let Attempt { host, options, number, .. } = *attempt;
     let (table, key) = (host.ledger(options).await?, ledger::key(number));

@@ -1,4 +1,4 @@
-//! What one partition is asked of a transaction.
+//! The per-partition requests of a transaction.
 
 use super::attempt::Attempt;
 use super::{Transact, TransactKind, TransactReason};
@@ -12,14 +12,14 @@ use evenkeel_wire::message::{
 use evenkeel_wire::{DecodeError, Frame, decode, encode};
 use std::sync::Arc;
 
-/// Has a partition prepare its part, or write it if there is no other one.
+/// Prepares a partition's part, or commits it directly if it is the only one.
 pub(super) struct PreparePart<'a, H: TransactionHost> {
     pub(super) attempt: &'a Attempt<'a, H>,
-    /// The places of its actions.
+    /// The indexes of its actions.
     pub(super) places: &'a [usize],
 }
 
-/// What it has answered.
+/// The partition's response.
 pub(super) struct Answer {
     pub(super) state: PreparedState,
     /// The greatest time in its log, in nanoseconds since the Unix epoch.
@@ -57,7 +57,7 @@ impl<H: TransactionHost> PreparePart<'_, H> {
 
 impl<H: TransactionHost> Request for PreparePart<'_, H> {
     type Answer = Answer;
-    // What is prepared under a number is not prepared twice, and what is written at once has a name.
+    // Prepares are deduplicated by attempt ID, and one-phase commits by token.
     const EFFECT: Effect = Effect::RepeatableWrite;
 
     fn destination(&self) -> Destination<'_> {
@@ -95,7 +95,7 @@ impl<H: TransactionHost> Request for PreparePart<'_, H> {
     }
 }
 
-/// Has a partition carry out the decision.
+/// Sends the decision to a partition.
 pub(super) struct FinishPart<'a> {
     /// One of its actions.
     pub(super) action: &'a Transact,
@@ -127,13 +127,13 @@ impl Request for FinishPart<'_> {
 /// Reads items of one partition together.
 pub(super) struct ReadPart<'a> {
     pub(super) keys: &'a [(Arc<TableRow>, Vec<u8>)],
-    /// The places of its keys.
+    /// The indexes of its keys.
     pub(super) places: &'a [usize],
 }
 
-/// What it has found.
+/// The items read from one partition.
 pub(super) struct FoundPart {
-    /// Whether these are the items as of one moment.
+    /// Whether the items form a consistent snapshot.
     pub(super) is_steady: bool,
     /// For each key the version and the item, if there is one.
     pub(super) items: Vec<(u64, Option<StoredItem>)>,

@@ -1,5 +1,5 @@
-//! Several items as of one moment. Each partition is asked for its own; if they have not changed from one round to the
-//! next, all of them were there in between.
+//! Snapshot reads of several items. Each round reads from every partition; if two consecutive rounds see the same
+//! versions, the items form a snapshot.
 
 use super::groups::Part;
 use super::parts::{FoundPart, ReadPart};
@@ -9,16 +9,16 @@ use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::limits::TRANSACTION_ITEMS_MAX;
 use std::sync::Arc;
 
-/// Most rounds in which none equals the one before.
+/// Maximum rounds without two consecutive equal results.
 const ROUNDS_MAX: u32 = 8;
 
 type Keys = [(Arc<TableRow>, Vec<u8>)];
 
-/// What one round has found.
+/// The result of one round.
 enum Round {
-    /// For each key the version, and the item if there is one. Maybe these are already the items as of one moment.
+    /// The version and item for each key, and whether they already form a snapshot.
     Found { is_steady: bool, items: Vec<(u64, Option<StoredItem>)> },
-    /// Transactions are under way for some of the keys.
+    /// Some keys have transactions in progress.
     Conflict(Vec<bool>),
     /// A partition was split between its keys.
     Apart,
@@ -35,7 +35,7 @@ impl<T: Transport> Caller<'_, T> {
             let found = self.read_round(keys, &groups, options).await?;
             if !matches!(found, Round::Found { .. }) {
                 before = None;
-                // So it also turns out which keys these are.
+                // One key per group also identifies the affected keys.
                 groups = (0..keys.len()).map(|place| vec![place]).collect();
             }
             match found {
@@ -53,7 +53,7 @@ impl<T: Transport> Caller<'_, T> {
                     }
                     rounds += 1;
                     if rounds == ROUNDS_MAX {
-                        // Those that were written all the time.
+                        // Report the keys that kept changing.
                         let before = before.unwrap_or_else(|| vec![u64::MAX; versions.len()]);
                         let which = versions.iter().zip(&before).map(|(now, before)| now != before);
                         return Ok(GotTogether::Conflict(which.collect()));
@@ -64,7 +64,7 @@ impl<T: Transport> Caller<'_, T> {
         }
     }
 
-    /// Asks each partition once.
+    /// Reads from each partition once.
     async fn read_round(
         self,
         keys: &Keys,

@@ -1,13 +1,13 @@
-//! What is wrong with an item or a value, and where in it.
+//! Item conversion errors, with attribute paths.
 
 use crate::error::Error;
 use serde::{de, ser};
 use std::fmt;
 
-/// Why a value cannot be stored, or an item not be read into a type.
+/// An error serializing or deserializing an item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ItemFault {
-    /// The way to the value, as in `cargo.tons[2]`; empty if it is about the item as a whole.
+    /// The attribute path, such as `cargo.tons[2]`; empty for the whole item.
     pub attribute: String,
     /// What is wrong.
     pub reason: String,
@@ -19,7 +19,7 @@ impl ItemFault {
         ItemFault { attribute: String::new(), reason: reason.to_string() }
     }
 
-    /// The fault, seen from outside of the attribute or entry of this name.
+    /// Prepends an attribute or entry name to the path.
     #[doc(hidden)]
     pub fn under(self, name: &str) -> ItemFault {
         let inner = self.attribute;
@@ -27,7 +27,7 @@ impl ItemFault {
         ItemFault { attribute: format!("{name}{dot}{inner}"), ..self }
     }
 
-    /// The fault, seen from outside of the list that has it at this place.
+    /// Prepends a list index to the path.
     #[doc(hidden)]
     pub fn at(self, place: usize) -> ItemFault {
         self.under(&format!("[{place}]"))

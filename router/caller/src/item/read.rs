@@ -1,5 +1,4 @@
-//! Reads stored items into what serde deserializes, straight from the bytes that arrived: strings and binaries are
-//! borrowed from them.
+//! A zero-copy serde deserializer for stored items: strings and binaries borrow from the received bytes.
 
 use super::fault::ItemFault;
 use super::{NUMBER, StoredItem};
@@ -12,10 +11,9 @@ use serde::forward_to_deserialize_any;
 use std::slice::Iter;
 
 impl StoredItem {
-    /// The item as a type of the application. Texts and bytes may be borrowed from it (`&str`, `&[u8]`).
+    /// Deserializes the item. Strings and bytes can be borrowed (`&str`, `&[u8]`).
     ///
-    /// Attributes that the type does not have are left out, and a missing one reads as `None`. Numbers can be read into
-    /// strings, too.
+    /// Unknown attributes are ignored, and a missing one reads as `None`. Numbers can also be read as strings.
     ///
     /// # Errors
     /// [`ItemFault`] names the attribute that is missing, or does not fit.
@@ -23,7 +21,7 @@ impl StoredItem {
         T::deserialize(Value::Map(self.view().map_err(ItemFault::new)?.attributes()))
     }
 
-    /// The attributes as values of their own.
+    /// The attributes as owned values.
     ///
     /// # Errors
     /// If the bytes are not a stored item, which is a fault of the cluster.
@@ -83,7 +81,7 @@ fn visit_number<'de, V: Visitor<'de>>(number: Number, visitor: V) -> Result<V::V
     }
 }
 
-/// Hands on the elements of a list or set, all of which must be taken.
+/// Visits the elements of a list or set. The visitor must consume all of them.
 fn visit_elements<'de, V, E>(elements: E, visitor: V) -> Result<V::Value, ItemFault>
 where
     V: Visitor<'de>,
@@ -98,7 +96,7 @@ where
     }
 }
 
-/// Methods for numbers of which the text is needed: the greatest integers, and `f32`, which is rounded once only.
+/// Methods that parse the number's text: the widest integers, and `f32` to avoid double rounding.
 macro_rules! parsed {
     ($($method:ident $visit:ident)*) => {
         $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ItemFault> {
@@ -186,7 +184,7 @@ impl<'de> Deserializer<'de> for Value<'de> {
 
 struct Elements<E> {
     elements: E,
-    /// How many were taken.
+    /// Elements consumed so far.
     place: usize,
 }
 
@@ -207,7 +205,7 @@ impl<'de, E: ExactSizeIterator<Item = Read<'de>>> SeqAccess<'de> for Elements<E>
 
 struct Entries<'de> {
     rest: Iter<'de, ArchivedAttribute>,
-    /// The one whose name was taken.
+    /// The entry whose key was just read.
     entry: Option<&'de ArchivedAttribute>,
 }
 
@@ -240,7 +238,7 @@ fn inside<'de, T>(
     Value::read(&entry.value).and_then(read).map_err(|fault| fault.under(entry.name.as_str()))
 }
 
-/// The name of an entry, which may stand for a number.
+/// A map key, which may represent a number.
 struct Name<'de>(&'de str);
 
 macro_rules! numbers {
@@ -293,7 +291,7 @@ impl<'de> Deserializer<'de> for Name<'de> {
     }
 }
 
-/// A variant with content: an entry of its name.
+/// An enum variant with data, stored as an entry named after it.
 struct Variant<'de>(&'de ArchivedAttribute);
 
 impl<'de> EnumAccess<'de> for Variant<'de> {

@@ -10,13 +10,13 @@ pyo3::create_exception!(_native, Failure, PyException, "An error's code, message
 
 const VALIDATION: &str = "ValidationException";
 
-/// A request that breaks a rule.
+/// A validation error.
 pub fn refused(message: impl Into<String>) -> PyErr {
     let message: String = message.into();
     Failure::new_err((VALIDATION, message, None::<Py<PyAny>>))
 }
 
-/// A request that breaks a rule of DynamoDB's, in its own words.
+/// An API error, with DynamoDB's message.
 pub fn api_failure(error: ApiError) -> PyErr {
     match error.kind {
         ErrorKind::Validation => refused(error.message),
@@ -24,7 +24,7 @@ pub fn api_failure(error: ApiError) -> PyErr {
     }
 }
 
-/// A request that the cluster did not carry out.
+/// An error returned by the native client.
 pub fn failure(py: Python<'_>, error: Error) -> PyErr {
     let code = match &error {
         Error::TableNotFound { .. } => "ResourceNotFoundException",

@@ -1,4 +1,4 @@
-//! The keywords of a call, named as boto3 names them, and the expressions among them.
+//! A call's boto3-style keyword arguments, including expressions.
 
 use crate::failure::{api_failure, refused};
 use crate::values;
@@ -9,11 +9,11 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use std::collections::BTreeMap;
 
-/// The keywords that nobody has taken yet.
+/// The keyword arguments not yet consumed.
 pub struct Keywords<'py>(pub Bound<'py, PyDict>);
 
 impl<'py> Keywords<'py> {
-    /// Takes a keyword. `None` is as good as none.
+    /// Takes a keyword argument. `None` counts as absent.
     fn take(&self, name: &str) -> PyResult<Option<Bound<'py, PyAny>>> {
         let value = self.0.get_item(name)?;
         if value.is_some() {
@@ -22,7 +22,7 @@ impl<'py> Keywords<'py> {
         Ok(value.filter(|value| !value.is_none()))
     }
 
-    /// Takes a text.
+    /// Takes a string.
     pub fn text(&self, name: &str) -> PyResult<Option<String>> {
         Ok(match self.take(name)? {
             Some(value) => Some(value.extract()?),
@@ -38,7 +38,7 @@ impl<'py> Keywords<'py> {
         })
     }
 
-    /// Takes a yes or no.
+    /// Takes a boolean.
     pub fn flag(&self, name: &str, otherwise: bool) -> PyResult<bool> {
         Ok(match self.take(name)? {
             Some(value) => value.extract()?,
@@ -52,13 +52,12 @@ impl<'py> Keywords<'py> {
         values::attributes(value.cast::<PyDict>()?).map(Some)
     }
 
-    /// Takes an item or a key that must be there.
+    /// Takes a required item or key.
     pub fn required(&self, name: &str) -> PyResult<Attributes> {
         self.attributes(name)?.ok_or_else(|| PyTypeError::new_err(format!("{name} is missing")))
     }
 
-    /// Takes what the placeholders of expressions stand for, and refuses all keywords that are left: this must be the
-    /// last one to take any.
+    /// Takes the expression placeholders and rejects any remaining arguments. Must be called last.
     pub fn placeholders(&self, has_expressions: bool) -> PyResult<Placeholders> {
         let names: Option<BTreeMap<String, String>> = match self.take("ExpressionAttributeNames")? {
             Some(names) => Some(names.extract()?),

@@ -1,7 +1,7 @@
-//! The compiled half of the Python package `evenkeel`: connections, values, and what is asked of tables.
+//! The native extension of the Python package `evenkeel`: connections, values and table operations.
 //!
-//! Python calls [`Database::call`] with the name of an operation and its keywords. The interpreter's lock is released
-//! while a request is under way. Errors are a [`Failure`], which the Python half makes a `ClientError` of.
+//! Python calls [`Database::call`] with an operation name and keyword arguments. The GIL is released while a request is
+//! in flight. Errors are raised as a [`Failure`], which the Python layer converts to `ClientError`.
 
 mod failure;
 mod keywords;
@@ -28,7 +28,7 @@ struct Database {
 
 #[pymethods]
 impl Database {
-    /// Connects to the cluster that a file describes. Requests may take so many seconds.
+    /// Connects using a configuration file, with a request timeout in seconds.
     #[new]
     fn new(py: Python<'_>, file: PathBuf, timeout_s: Option<f64>) -> PyResult<Database> {
         let failed = |error: &dyn std::error::Error| PyConnectionError::new_err(error.to_string());
@@ -41,7 +41,7 @@ impl Database {
         Ok(Database { client })
     }
 
-    /// Carries out an operation on the items of a table.
+    /// Runs an item operation on a table.
     fn call<'py>(
         &self,
         py: Python<'py>,
@@ -61,7 +61,7 @@ impl Database {
         }
     }
 
-    /// Writes and deletes items of a table, side by side.
+    /// Puts and deletes items concurrently.
     fn write_batch(
         &self,
         py: Python<'_>,
@@ -72,7 +72,7 @@ impl Database {
         writes::batch(py, &self.client, table, &puts, &deletes)
     }
 
-    /// Makes a table with these key attributes, each with the name of its type, and waits until it can be used.
+    /// Creates a table with these key names and types, and waits until it is active.
     fn create_table(
         &self,
         py: Python<'_>,
@@ -101,7 +101,7 @@ impl Database {
         deleted.map(drop).map_err(|error| failure(py, error))
     }
 
-    /// How long requests have taken, by kind, in microseconds.
+    /// Latencies by operation, in microseconds.
     fn latencies<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let all = PyDict::new(py);
         for told in self.client.latencies() {
@@ -116,7 +116,7 @@ impl Database {
         Ok(all)
     }
 
-    /// Waits for requests under way and closes the connections.
+    /// Waits for in-flight requests and closes the connections.
     fn close(&self, py: Python<'_>) {
         py.detach(|| self.client.wait(self.client.finish()));
     }

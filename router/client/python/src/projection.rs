@@ -1,10 +1,10 @@
-//! The parts of items that are asked for.
+//! Applies projections to items.
 
 use evenkeel_client::{Attribute, AttributeValue};
 use evenkeel_dynamodb::expression::{Part, Projection};
 use evenkeel_expression::Step;
 
-/// The wanted parts of an item, or of a map in it.
+/// Projects an item or a nested map.
 pub fn project(entries: &[Attribute], wanted: &Projection) -> Vec<Attribute> {
     let found = wanted.parts.iter().filter_map(|(step, wanted)| {
         let Step::Name(name) = step else { return None };
@@ -14,7 +14,7 @@ pub fn project(entries: &[Attribute], wanted: &Projection) -> Vec<Attribute> {
     found.collect()
 }
 
-/// The wanted part of a value; nothing if there is none.
+/// Projects a value; `None` if the path does not exist.
 fn part(value: &AttributeValue, wanted: &Part) -> Option<AttributeValue> {
     let wanted = match wanted {
         Part::Whole => return Some(value.clone()),

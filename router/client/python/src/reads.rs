@@ -1,4 +1,4 @@
-//! Reads of items. Pages end where DynamoDB ends them: a limit counts the items that a filter leaves out, too.
+//! Item reads. Pages end as in DynamoDB: filtered-out items count towards the limit.
 
 use crate::failure::{api_failure, failure, refused};
 use crate::keywords::Keywords;
@@ -78,7 +78,7 @@ impl Texts {
     }
 }
 
-/// What queries and scans have in common, but for the expressions.
+/// Parses the parameters shared by queries and scans, except expressions.
 fn page(keywords: &Keywords<'_>) -> PyResult<ReadPage> {
     let limit = keywords.number("Limit")?;
     if limit == Some(0) {
@@ -160,7 +160,7 @@ enum Fault {
     Cluster(Error),
 }
 
-/// Reads a page of the range that suits the table's keys. `hint` tells where it begins before these are known.
+/// Reads a page of a range derived from the key schema. `hint` gives its start before the schema is known.
 fn read<'py>(
     py: Python<'py>,
     client: &Client,
@@ -220,7 +220,7 @@ async fn find(
         };
         let is_by_table =
             matches!(found, Err(Fault::Request(_) | Fault::Cluster(Error::TableNotFound { .. })));
-        // A table of this name may have been made anew since the client heard of it.
+        // The table may have been recreated since it was cached.
         if !is_by_table || opened.are_current(from_ref(&row)).await {
             return found.map(|found| (row, found));
         }

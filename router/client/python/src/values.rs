@@ -1,4 +1,4 @@
-//! Values between Python and the cluster, as boto3's resource has them: numbers are `Decimal`, and floats are refused.
+//! Converts Python values like boto3's resource API: numbers are `Decimal`, and floats are rejected.
 
 use crate::failure::refused;
 use evenkeel_client::{Attribute, AttributeValue, Attributes, Number, StoredItem};
@@ -19,7 +19,7 @@ fn decimal(py: Python<'_>) -> PyResult<&Bound<'_, PyType>> {
     DECIMAL.import(py, "decimal", "Decimal")
 }
 
-/// The way to a value in its item, as in `cargo.tons[2]`.
+/// An attribute path, such as `cargo.tons[2]`.
 enum Way<'a> {
     Attribute(&'a str),
     Within(&'a Way<'a>, &'a str),
@@ -54,7 +54,7 @@ fn entries(map: &Bound<'_, PyDict>, level: usize, outer: Option<&Way<'_>>) -> Py
     map.iter().map(entry).collect::<PyResult<Vec<_>>>().map(sorted_by_name)
 }
 
-/// The value that stands for an object at this level of lists and maps. Errors name the way to it.
+/// Converts an object at this nesting depth. Errors include its path.
 fn stored(value: &Bound<'_, PyAny>, level: usize, way: &Way<'_>) -> PyResult<AttributeValue> {
     if level > NESTING_LEVELS_READ_MAX {
         let rule = format!("lists and maps nest deeper than {NESTING_LEVELS_READ_MAX} levels");

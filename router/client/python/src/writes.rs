@@ -12,7 +12,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use std::collections::BTreeSet;
 
-/// What an answer contains of an item.
+/// Which item attributes a response returns.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Returned {
     Nothing,
@@ -26,7 +26,7 @@ enum Returned {
 struct Terms {
     condition: Option<String>,
     returned: Returned,
-    /// Whether a failed condition is told with the item that did not meet it.
+    /// Whether a condition failure returns the current item.
     old_on_failure: bool,
 }
 
@@ -62,7 +62,7 @@ impl Terms {
         self.old_on_failure || matches!(self.returned, Returned::AllOld | Returned::UpdatedOld)
     }
 
-    /// The answer to a write; `named` are the paths that an update names.
+    /// Builds a write response; `named` are the updated paths.
     fn answer<'py>(
         &self,
         py: Python<'py>,
@@ -160,7 +160,7 @@ pub fn update<'py>(
     terms.answer(py, result, &named)
 }
 
-/// Puts items and deletes others by their keys. They are written in no order, so none may be there twice.
+/// Puts and deletes items. The writes are unordered, so keys must be unique.
 pub fn batch(
     py: Python<'_>,
     client: &Client,
@@ -173,7 +173,7 @@ pub fn batch(
     let (puts, deletes) = (read(puts)?, read(deletes)?);
     let row = py.detach(|| client.wait(client.table(&table))).map_err(|error| failure(py, error))?;
     let mut keys = BTreeSet::new();
-    // Items without a whole key are refused when they are written.
+    // Items with an incomplete key are rejected when written.
     let named = puts.iter().chain(&deletes).filter_map(|item| encode_item_key(&row.schema, item));
     for key in named {
         if !keys.insert(key) {

@@ -1,4 +1,4 @@
-//! Archives of a cluster: tables that can be restored, cuts through them, and tables that are made of what is there.
+//! Archive operations: point-in-time recovery settings, restore points and restores.
 
 use crate::admin::control::{Control, control_requests};
 use crate::admin::tables::{CreateTable, answered_row, table_row};
@@ -17,10 +17,10 @@ pub use evenkeel_wire::message::{
     ArchiveState, KeyRange, Recovery, RecoveryChange, ReferenceCompared, Restoring,
 };
 
-/// Pause before the archive is asked again that does not have all of a table yet.
+/// Retry interval while a table is not fully archived.
 const CUT_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
-/// Where the archive has a table as of one time.
+/// A restore point: where the archive holds a table as of one time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableCut {
     /// The table.
@@ -31,43 +31,42 @@ pub struct TableCut {
     pub parts: Vec<Part>,
 }
 
-/// A table to be made with content from the archive.
+/// A request to restore a table from the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreTable {
     /// The table.
     pub table: CreateTable,
     /// Its settings.
     pub settings: SettingsChange,
-    /// What its partitions do besides keeping items, as an item; empty for nothing.
+    /// Its table features, encoded as an item; empty for none.
     pub duties: Vec<u8>,
-    /// Where it comes from.
+    /// The restore source.
     pub restored: Restored,
     /// Its content, in the order of keys.
     pub parts: Vec<Part>,
 }
 
-/// A core, and what it says of the archive.
+/// A shard's archiving state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoreArchive {
-    /// The core.
+    /// The shard.
     pub core: Place,
-    /// What of its log is there, or why it does not say.
+    /// How much of its WAL is archived, or the error.
     pub state: Result<ArchiveState, String>,
 }
 
 impl Client {
-    /// How a table can be restored to a point in time, after that was changed if a change is given.
+    /// Applies the change, if any, and returns a table's point-in-time recovery state.
     ///
     /// # Errors
-    /// [`Error::TableNotFound`], [`Error::TableInUse`], [`Error::Invalid`], and the others of writes; [`Error::Internal`]
+    /// [`Error::TableNotFound`], [`Error::TableInUse`], [`Error::Invalid`], and other write errors; [`Error::Internal`]
     /// from a cluster without an archive.
     pub async fn recovery(&self, table: &str, change: Option<RecoveryChange>) -> Result<Recovery, Error> {
         let request = message::ChangeRecovery { table: name_of(table).to_owned(), change };
         self.inner().call(&Control(&request), self.deadline()).await
     }
 
-    /// Has the archive take everything that a table held at a time, or holds now; tells where that is. As long as the
-    /// archive is at it, this waits.
+    /// Creates a restore point of a table at this time, or now. Waits until its data is archived.
     ///
     /// # Errors
     /// Those of [`Client::recovery`].
@@ -76,7 +75,7 @@ impl Client {
         let deadline = self.deadline();
         let cut = loop {
             match self.inner().call(&Control(&request), deadline).await {
-                // The next attempt goes on from there.
+                // The next attempt resumes the work.
                 Err(Error::Overloaded { .. }) if Instant::now() + CUT_AGAIN_AFTER < deadline => {
                     sleep(CUT_AGAIN_AFTER).await;
                 }
@@ -86,8 +85,7 @@ impl Client {
         Ok(TableCut { table: table_row(&cut.row)?, time: cut.time, parts: cut.parts })
     }
 
-    /// Makes a table with content from the archive. When this returns, the table is being created or already active; the
-    /// row says which.
+    /// Restores a table from the archive. The returned row shows whether it is still being created or active.
     ///
     /// # Errors
     /// Those of [`Client::create_table`]; [`Error::Internal`] from a cluster without an archive.
@@ -98,19 +96,19 @@ impl Client {
         table_row(&self.inner().call(&Control(&request), self.deadline()).await?)
     }
 
-    /// How far the restore of a table is.
+    /// Returns the progress of a restore.
     ///
     /// # Errors
-    /// [`Error::TableNotFound`], and those of reads.
+    /// [`Error::TableNotFound`], and read errors.
     pub async fn restoring(&self, table: &str) -> Result<Restoring, Error> {
         let request = message::AskRestore { table: name_of(table).to_owned() };
         self.inner().call(&Control(&request), self.deadline()).await
     }
 
-    /// Asks every core of every node that has not left what of its log is in the archive, all at the same time.
+    /// Fetches the archiving state of every shard of every current node, concurrently.
     ///
     /// # Errors
-    /// Those of reads, if nobody says which nodes there are.
+    /// Read errors, if the nodes cannot be listed.
     pub async fn archive_states(&self) -> Result<Vec<CoreArchive>, Error> {
         let ask = |core: Target| {
             let client = self.clone();
@@ -132,11 +130,10 @@ impl Client {
         decode::<ArchiveState>(&frame).map(ArchiveState::from).map_err(|error| error.to_string())
     }
 
-    /// Has the leader of a partition compare what it holds with what the archive gives, if `begin`; tells how far the last
-    /// comparison is.
+    /// Returns the progress of the latest comparison of a partition's leader with the archive. Starts one if `begin`.
     ///
     /// # Errors
-    /// If there is no such partition, or nobody who leads it answers.
+    /// If the partition does not exist or no leader responds.
     pub async fn compare_reference(
         &self,
         partition: PartitionId,

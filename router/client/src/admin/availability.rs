@@ -1,5 +1,4 @@
-//! How available the cluster was, as its users tell it: rows of a table of its own. Routers, canaries, clients and
-//! commands all write and read it here.
+//! Access to the internal table of client-observed availability, for routers, canaries, clients and commands.
 
 use crate::admin::tables::CreateTable;
 use crate::api::attributes::SortCondition;
@@ -13,38 +12,37 @@ use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::sleep;
 
-/// Pause between two looks for windows that are over.
+/// Polling interval for ended windows.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// Pause after the cluster was not told.
+/// Retry delay after a failed report.
 pub(crate) const AGAIN_AFTER: Duration = Duration::from_secs(60);
-/// Most days that are read at the same time.
+/// Maximum days read concurrently.
 const DAYS_AT_ONCE: usize = 64;
-/// How long a row may take.
+/// Timeout for writing one row.
 const TOLD_WITHIN: Duration = Duration::from_secs(2);
 
-/// Something that was told.
+/// A row of the availability table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Told {
-    /// What somebody has counted.
+    /// One reporter's counts.
     Window(Box<WindowRow>),
-    /// What happened.
+    /// An event.
     Event(EventRow),
 }
 
-/// The part of a row that says what it is.
+/// The attribute that identifies a row's kind.
 #[derive(Deserialize)]
 struct Named<'a> {
     at: &'a str,
 }
 
-/// This moment in seconds since 1970, as windows and events have it.
+/// The current time in Unix seconds, as used by windows and events.
 pub fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 impl Client {
-    /// Makes the table in which the cluster keeps how available it was. Until somebody does, those who count keep it to
-    /// themselves.
+    /// Creates the availability table. Until it exists, reporters keep their counts in memory.
     ///
     /// # Errors
     /// Those of [`Client::create_table_if_missing`].
@@ -53,18 +51,18 @@ impl Client {
         self.create_table_if_missing(table).await
     }
 
-    /// Tells what happened.
+    /// Records an event.
     ///
     /// # Errors
-    /// Those of writes.
+    /// Write errors.
     pub async fn tell_event(&self, event: &EventRow) -> Result<(), Error> {
         self.items(TABLE).put(event).await.map(drop)
     }
 
-    /// Tells of the windows that are over at this moment, in seconds since 1970, the oldest first.
+    /// Reports the windows that have ended by this Unix time in seconds, oldest first.
     ///
     /// # Errors
-    /// Those of writes; [`Error::TableNotFound`] if nobody keeps availability. What was not told stays.
+    /// Write errors; [`Error::TableNotFound`] if availability is not being recorded. Unreported windows are kept.
     pub async fn tell_ended(
         &self,
         windows: &Mutex<Windows>,
@@ -81,7 +79,7 @@ impl Client {
         }
     }
 
-    /// Does so again and again, as long as it is polled.
+    /// Reports ended windows periodically, for as long as it is polled.
     pub async fn tell_windows(&self, windows: &Mutex<Windows>, teller: &Teller) {
         loop {
             sleep(LOOK_EVERY).await;
@@ -92,11 +90,10 @@ impl Client {
         }
     }
 
-    /// Hands over all that was told of a day, counted since 1970: events, then windows in their order. What only a later
-    /// version can read is left out.
+    /// Visits all rows of a day (counted since 1970): events, then windows in order. Skips rows in a newer format.
     ///
     /// # Errors
-    /// Those of reads; [`Error::TableNotFound`] if nobody keeps availability.
+    /// Read errors; [`Error::TableNotFound`] if availability is not being recorded.
     pub async fn told_of(&self, day: u64, mut take: impl FnMut(Told)) -> Result<(), Error> {
         let mut rows = self.items(TABLE).query(day).stream();
         while let Some(row) = rows.next().await {
@@ -117,10 +114,10 @@ impl Client {
         Ok(())
     }
 
-    /// What has begun on these days, counted since 1970. What only a later version can read is left out.
+    /// The events that started on these days (counted since 1970). Skips rows in a newer format.
     ///
     /// # Errors
-    /// Those of reads; [`Error::TableNotFound`] if nobody keeps availability.
+    /// Read errors; [`Error::TableNotFound`] if availability is not being recorded.
     pub async fn events_of(&self, days: impl Iterator<Item = u64>) -> Result<Vec<EventRow>, Error> {
         let (days, mut found) = (days.collect::<Vec<u64>>(), Vec::new());
         for some in days.chunks(DAYS_AT_ONCE) {
@@ -133,7 +130,7 @@ impl Client {
         Ok(found)
     }
 
-    /// What has begun within so many days before this moment and has not ended, the newest day first.
+    /// The ongoing events that started within the last `days`, newest day first.
     ///
     /// # Errors
     /// Those of [`Client::events_of`].
@@ -144,10 +141,10 @@ impl Client {
         Ok(found)
     }
 
-    /// The rollouts and game days that go on at this moment. One that has not ended after a day was given up.
+    /// The ongoing rollouts and game days. One not ended within a day counts as abandoned.
     ///
     /// # Errors
-    /// Those of reads.
+    /// Read errors.
     pub async fn planned_now(&self, now_s: u64) -> Result<Vec<EventRow>, Error> {
         let mut found = match self.going_on(now_s, 1).await {
             Err(Error::TableNotFound { .. }) => Vec::new(),
@@ -157,10 +154,10 @@ impl Client {
         Ok(found)
     }
 
-    /// Deletes what was told of a day.
+    /// Deletes the rows of a day.
     ///
     /// # Errors
-    /// Those of reads and writes; it may be repeated.
+    /// Read and write errors; it may be repeated.
     pub async fn forget_day(&self, day: u64) -> Result<(), Error> {
         let mut rest = self.items(TABLE).query(day);
         loop {
@@ -261,7 +258,7 @@ mod tests {
         (cluster, client)
     }
 
-    /// Has three such requests wait for one another.
+    /// Holds matching requests until three have arrived.
     fn answer_together(cluster: &Cluster, is_such: fn(&Arrived) -> bool) {
         let waiting = Mutex::<Vec<Arrived>>::default();
         cluster.intercept(move |request| {

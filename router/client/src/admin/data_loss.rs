@@ -1,6 +1,6 @@
-//! Lets the only copy of a partition go on without the data that its disk has lost.
+//! Accepts data loss, so that a partition's only replica can resume.
 //!
-//! The catalogue may be that partition, so nothing is read from it: every shard of every node is asked.
+//! That partition may be the catalogue, so the request goes to every shard without reading it.
 
 use crate::client::dialer;
 use crate::config::ClientConfig;
@@ -12,11 +12,10 @@ use evenkeel_wire::message::{AcceptLoss, LossAccepted};
 use evenkeel_wire::{RefusalCode, decode, encode};
 use std::sync::Arc;
 
-/// Lets the only copy of a partition go on without what it lacks; yields what that is, in words for
-/// a person.
+/// Lets a partition's only replica resume without its lost data. Returns a description of the loss.
 ///
 /// # Errors
-/// [`Error::Seeds`] if no node answers; [`Error::Invalid`] if nothing is lost, or other copies have it.
+/// [`Error::Seeds`] if no node responds; [`Error::Invalid`] if nothing is lost, or other replicas have the data.
 pub async fn accept_loss(config: ClientConfig, partition: PartitionId) -> Result<String, Error> {
     let dialer = dialer(&config, Arc::default())?;
     let mut seeds = Vec::new();
@@ -27,7 +26,7 @@ pub async fn accept_loss(config: ClientConfig, partition: PartitionId) -> Result
         });
         for address in addresses {
             match dialer.dial(&address).await {
-                // The dialer has learnt from it where all nodes are.
+                // The handshake gave the dialer all node addresses.
                 Ok(_) => break 'seeds,
                 Err(failure) => seeds.push(SeedFailure { address, reason: failure.to_string() }),
             }
@@ -50,7 +49,7 @@ pub async fn accept_loss(config: ClientConfig, partition: PartitionId) -> Result
     answer
 }
 
-/// Asks one shard; yields nothing if it has no copy that lacks anything.
+/// Sends the request to one shard. Returns `None` if it has no replica with lost data.
 async fn ask(dialer: &Dialer, target: &Target, partition: PartitionId) -> Result<Option<String>, Error> {
     let Target { place: Place { node, shard }, address, .. } = target;
     let unavailable = |reason: String| Error::Unavailable {
@@ -58,7 +57,7 @@ async fn ask(dialer: &Dialer, target: &Target, partition: PartitionId) -> Result
     };
     let dialed = dialer.dial(address).await;
     let connection = dialed.map_err(|failure| unavailable(failure.to_string()))?;
-    // This takes as long as writing the copy down.
+    // This takes as long as writing the replica to disk.
     let encode = |id| encode(&AcceptLoss { partition }, id, 0);
     let answer = connection.request(LaneChoice::BySize, encode, &mut false).await;
     let answer = answer.map_err(|lost| unavailable(lost.to_string()))?;

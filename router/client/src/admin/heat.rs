@@ -1,4 +1,4 @@
-//! Which partitions and keys of a table take the most, and what is done about it.
+//! A table's hot partitions and keys, and how they are being handled.
 
 use crate::client::Client;
 use crate::limits::PARTITIONS_ASKED_MAX;
@@ -9,27 +9,27 @@ pub use evenkeel_wire::message::{Heat, HotKey, Remedy};
 use evenkeel_wire::{Kind, decode};
 use tokio::task::JoinSet;
 
-/// A partition, and what it has to do.
+/// The load on a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionHeat {
-    /// Which one.
+    /// The partition ID.
     pub partition: PartitionId,
-    /// The least encoded key that it owns.
+    /// The inclusive lower bound, encoded.
     pub lower: Vec<u8>,
-    /// The least encoded key behind it; nothing for the last partition.
+    /// The exclusive upper bound, encoded; `None` for the last partition.
     pub upper: Option<Vec<u8>>,
-    /// What its leader says, or why nobody says anything.
+    /// The leader's report, or the error.
     pub heat: Result<Heat, String>,
 }
 
 impl Client {
-    /// Asks the leaders of a table's partitions which keys take the most. The partitions come in the order of their keys.
+    /// Fetches the hottest keys from each of a table's partition leaders, in key order.
     ///
     /// # Errors
     /// [`Error::TableNotFound`], [`Error::TableInUse`], and failures to read the catalogue.
     pub async fn heat(&self, table: &str) -> Result<Vec<PartitionHeat>, Error> {
         if table.is_empty() {
-            // The catalogue has an empty name, under which nobody may ask for it.
+            // The empty name is the catalogue's, which is not accessible.
             return Err(Error::TableNotFound { table: String::new() });
         }
         let id = self.describe_table(table).await?.id;
@@ -50,7 +50,7 @@ impl Client {
         Ok(found)
     }
 
-    /// Asks the replicas of a partition one after the other, until the one that leads answers.
+    /// Tries a partition's replicas in turn until the leader responds.
     async fn heat_of(&self, route: Route) -> PartitionHeat {
         let question = AskHeat { partition: route.partition, generation: route.generation };
         let mut heat = Err("it has no replicas".to_owned());

@@ -1,4 +1,4 @@
-//! Partitions and nodes as the catalogue lists them. That is for operators, and read when they ask; requests for items look up.
+//! Lists partitions and nodes from the catalogue, on demand, for operators. Item requests use look-ups instead.
 
 use crate::client::Inner;
 use crate::routing::catalogue::of_table;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 impl Inner {
-    /// All nodes. For addresses the word of a node counts, because it is newer than its row.
+    /// All nodes. Addresses reported by nodes are newer than catalogue rows, and take precedence.
     pub(crate) async fn listed_nodes(&self, deadline: Instant) -> Result<Vec<NodeAddress>, Error> {
         let mut nodes = self.links.dialer().nodes();
         let (rows, _) = self.read_rows(nodes_prefix(), None, deadline, NodeRow::from_attributes).await?;
@@ -22,7 +22,7 @@ impl Inner {
         Ok(nodes)
     }
 
-    /// The partitions of a table, or all of them; by table and key. Those on nodes that nobody lists are left out.
+    /// The partitions of one or all tables, sorted by table and key. Omits those on unlisted nodes.
     pub(crate) async fn listed_partitions(
         &self,
         table: Option<TableId>,
@@ -35,7 +35,7 @@ impl Inner {
         let mut routes = BTreeMap::new();
         for row in rows {
             if let Some(route) = Route::of_row(row, |place| Target::find(&nodes, place)) {
-                // Rows come by id. If a partition was split meanwhile, its left half follows, and begins where it began.
+                // Rows are in ID order. After a concurrent split, the left child comes later with the same lower bound.
                 routes.insert((route.table, route.lower.clone()), route);
             }
         }

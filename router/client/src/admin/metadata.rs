@@ -1,4 +1,4 @@
-//! What metadata servers say to operators: how they are, and where a key is.
+//! Operator queries to metadata servers: their state, and the route of a key.
 
 use crate::client::Client;
 use crate::transport::exchange::ask_once;
@@ -9,20 +9,20 @@ use evenkeel_wire::message::{
 };
 use evenkeel_wire::{Frame, Kind, Message, decode};
 
-/// A metadata server, or another core of a node, and what it says about itself.
+/// The state of a metadata server or another shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetadataReport {
     /// Where it is.
     pub server: MetadataServer,
-    /// What it says, or why it says nothing.
+    /// Its state, or the error.
     pub state: Result<MetadataState, String>,
 }
 
 impl Client {
-    /// Asks every metadata server how it is. A node says where they are.
+    /// Fetches the state of every metadata server listed by a node.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if no node does, as those of an earlier version.
+    /// [`Error::Unavailable`] if no node lists them, as in earlier versions.
     pub async fn metadata_servers(&self) -> Result<Vec<MetadataReport>, Error> {
         let mut reason = "no node is known".to_owned();
         let nodes = self.inner().links.dialer().nodes();
@@ -38,11 +38,10 @@ impl Client {
         Err(Error::Unavailable { message })
     }
 
-    /// Asks every core of every node, whether it serves metadata or not. Each has counted the requests for items that have
-    /// reached it.
+    /// Fetches the state of every shard, metadata server or not. Each includes its count of item requests.
     ///
     /// # Errors
-    /// [`Error::Internal`] if the program is about to end.
+    /// [`Error::Internal`] during shutdown.
     pub async fn metadata_on_cores(&self) -> Result<Vec<MetadataReport>, Error> {
         let nodes = self.inner().links.dialer().nodes();
         let cores =
@@ -50,10 +49,10 @@ impl Client {
         self.metadata_reports(cores.flatten().map(|core| at(&core)).collect()).await
     }
 
-    /// What a metadata server says of the partition that owns an encoded key; nothing if it knows none.
+    /// A metadata server's route for an encoded key, if it has one.
     ///
     /// # Errors
-    /// Why it says nothing, in words.
+    /// A message describing the failure.
     pub async fn whereabouts(
         &self,
         server: &MetadataServer,
@@ -66,7 +65,7 @@ impl Client {
         Ok(told.answers.first().and_then(|answer| answer.route.as_ref()).map(Whereabouts::from))
     }
 
-    /// Asks all of them at the same time; the reports have their order.
+    /// Queries the servers concurrently and returns the reports in order.
     async fn metadata_reports(&self, servers: Vec<MetadataServer>) -> Result<Vec<MetadataReport>, Error> {
         let ask = |server: MetadataServer| {
             let client = self.clone();
@@ -106,7 +105,7 @@ impl Client {
     }
 }
 
-/// A core as one names a metadata server.
+/// Addresses a shard as a metadata server.
 fn at(core: &Target) -> MetadataServer {
     MetadataServer { address: core.address.to_string(), place: Some(core.place) }
 }

@@ -1,4 +1,4 @@
-//! The nodes of the cluster for operators: how they are, what the cluster lacks, and which nodes leave it.
+//! Node administration: cluster state, draining and removal.
 
 use crate::admin::control::{Control, control_requests};
 use crate::client::Client;
@@ -8,18 +8,18 @@ use evenkeel_wire::decode;
 use evenkeel_wire::message::{self, ClusterState, Done, NodeChange};
 
 impl Client {
-    /// How the nodes are, how many copies partitions have, and how far missing ones are made.
+    /// Returns node states, replica counts and repair progress.
     ///
     /// # Errors
-    /// Those of reads.
+    /// Read errors.
     pub async fn cluster_state(&self) -> Result<ClusterState, Error> {
         self.inner().call(&Control(&message::DescribeCluster {}), self.deadline()).await
     }
 
-    /// Drains a node, keeps it on after all, or removes it for good. Doing so twice changes nothing more.
+    /// Drains a node, cancels its drain, or removes it permanently. Idempotent.
     ///
     /// # Errors
-    /// [`Error::NodeNotFound`], [`Error::NodeInUse`], and the others of writes.
+    /// [`Error::NodeNotFound`], [`Error::NodeInUse`], and other write errors.
     pub async fn change_node(&self, node: NodeId, change: NodeChange) -> Result<(), Error> {
         self.inner().call(&Control(&message::ChangeNode { node, change }), self.deadline()).await
     }

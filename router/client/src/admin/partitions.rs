@@ -1,4 +1,4 @@
-//! Partitions for operators: their replicas, how far each has come, and whether they hold the same.
+//! Partition administration: replicas, their progress, and consistency checks.
 
 use crate::client::Client;
 use crate::limits::PARTITIONS_ASKED_MAX;
@@ -17,34 +17,34 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// Polling interval while a comparison is under way.
+/// Polling interval during a comparison.
 const COMPARISON_LOOKED_AT: Duration = Duration::from_millis(200);
-/// How long a partition may go without a leader that answers before its comparison is given up; an election takes less.
+/// A comparison fails after this long without a responsive leader. Longer than an election.
 const COMPARISON_PATIENCE: Duration = Duration::from_secs(30);
-/// How often a comparison is tried if it cannot be finished.
+/// Maximum attempts per comparison.
 const COMPARISONS_MAX: u32 = 3;
 
-/// Where a replica is, and what it keeps.
+/// A replica's address and kind.
 type Located = (Target, MemberKind);
 
 /// A partition and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionDescription {
-    /// Which one.
+    /// The partition ID.
     pub partition: PartitionId,
     /// Its generation.
     pub generation: Generation,
     /// The name of its table; empty for the catalogue.
     pub table: String,
-    /// The least encoded key that it owns.
+    /// The inclusive lower bound, encoded.
     pub lower: Vec<u8>,
-    /// The least encoded key behind it; nothing for the last partition.
+    /// The exclusive upper bound, encoded; `None` for the last partition.
     pub upper: Option<Vec<u8>>,
-    /// Its replicas, as the one that leads names them. If none leads, those that the catalogue lists.
+    /// Its replicas according to the leader or, without one, the catalogue.
     pub replicas: Vec<ReplicaDescription>,
 }
 
-/// A replica, and what it says about itself.
+/// A replica and its reported state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaDescription {
     /// Its node.
@@ -53,22 +53,22 @@ pub struct ReplicaDescription {
     pub shard: ShardId,
     /// The node's availability zone.
     pub zone: String,
-    /// What it keeps.
+    /// Whether it is a full replica or a log replica.
     pub kind: MemberKind,
-    /// What it says, or why it says nothing.
+    /// Its report, or the error.
     pub state: Result<ReplicaReport, String>,
 }
 
-/// What a replica says about itself.
+/// The state reported by a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
     /// Its number in the group.
     pub member: u32,
     /// Whether it leads.
     pub leads: bool,
-    /// Whether it is sure that it leads, and so answers reads.
+    /// Whether it holds the lease, and so serves consistent reads.
     pub leased: bool,
-    /// Who leads, as far as it knows.
+    /// The leader that it knows of.
     pub leader: Option<Place>,
     /// The greatest ballot it has promised.
     pub ballot: Ballot,
@@ -76,8 +76,8 @@ pub struct ReplicaReport {
     pub applied: Slot,
     /// The last slot of its log.
     pub end: Slot,
-    /// The last mark of the log at which a merge has ended since its node's start, and the hash of the content there.
-    /// The hash is equal for all replicas whose merges have ended at the same mark.
+    /// The last consistency point at which a flush ended since the node started, and the content hash there. Replicas
+    /// at the same point have the same hash.
     pub mark: Option<(Slot, u128)>,
     /// Its items.
     pub items: u64,
@@ -85,31 +85,31 @@ pub struct ReplicaReport {
     pub bytes: u64,
 }
 
-/// How far a comparison of a partition's replicas has come, and what it has found.
+/// The progress and result of a replica consistency check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaComparison {
     /// Whether it is over.
     pub is_over: bool,
     /// The slot at which replicas are compared; 0 before there is one.
     pub mark: Slot,
-    /// How many replicas have reported what they hold there, and how many are compared.
+    /// The number of replicas that have reported, and the total.
     pub merged: (u32, u32),
     /// Replicas that differ from the leader, by their members' numbers.
     pub differences: Vec<ReplicaDifference>,
-    /// The members that copy their content again, because it differs from that of most.
+    /// The members being rebuilt because they differ from the majority.
     pub copying: Vec<u32>,
     /// Why it could not be finished, if so.
     pub failure: Option<String>,
 }
 
-/// Two replicas that do not hold the same.
+/// A difference between two replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaDifference {
     /// The member that leads.
     pub leader: u32,
     /// The other one.
     pub member: u32,
-    /// The ranges of encoded keys that hold all that differs, each with its end, if it has one.
+    /// Encoded key ranges that cover all differences.
     pub ranges: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
@@ -122,8 +122,7 @@ impl PartitionDescription {
 }
 
 impl Client {
-    /// All partitions with the reports of their replicas: the catalogue's first, the others by number. For a replica
-    /// that cannot be asked, the reason is given.
+    /// All partitions with each replica's report or error: the catalogue first, then by ID.
     ///
     /// # Errors
     /// Failures to read the catalogue.
@@ -133,7 +132,7 @@ impl Client {
         let names = tables.into_iter().map(|table| (table.id, table.name));
         let names: HashMap<TableId, String> = names.chain([(TableId::CATALOGUE, String::new())]).collect();
         let routes = inner.listed_partitions(None, deadline).await?;
-        // A table without a name is being made, or deleted.
+        // A table without a name is being created or deleted.
         let named = |route: Route| Some((names.get(&route.table).cloned()?, route));
         let mut found = self.described(routes.into_iter().filter_map(named).collect()).await?;
         found.sort_by_key(|partition| partition.partition);
@@ -167,7 +166,7 @@ impl Client {
         Ok(found)
     }
 
-    /// Asks the replicas of these partitions, each with the name of its table; a limited number at the same time.
+    /// Describes these partitions, each paired with its table name, with bounded concurrency.
     async fn described(&self, routes: Vec<(String, Route)>) -> Result<Vec<PartitionDescription>, Error> {
         let (mut asked, mut found) = (JoinSet::new(), Vec::with_capacity(routes.len()));
         for (table, route) in routes {
@@ -181,13 +180,13 @@ impl Client {
         Ok(found)
     }
 
-    /// Asks the replicas of a partition, side by side. The catalogue lists new ones a moment after they have come, so the
-    /// word of a leader counts more. Nobody waits for replicas that it no longer has.
+    /// Queries a partition's replicas concurrently. The catalogue lags membership changes, so the leader's member list
+    /// takes precedence, and removed replicas are not awaited.
     async fn describe(&self, table: String, route: Route) -> PartitionDescription {
         let Route { partition, generation, lower, upper, replicas, .. } = route;
         let mut members = listed(&replicas);
         let mut asking = JoinSet::new();
-        // Nothing for those that have not answered yet.
+        // `None` until the replica responds.
         let mut said: HashMap<Place, Option<Result<ReplicaReport, String>>> = HashMap::new();
         loop {
             for (target, _) in &members {
@@ -219,10 +218,10 @@ impl Client {
         PartitionDescription { partition, generation, table, lower, upper, replicas }
     }
 
-    /// What one replica says about itself now. If it is sure that it leads, it also names the members of its group.
+    /// Fetches one replica's state. A leaseholder also lists its group's members.
     ///
     /// # Errors
-    /// Why it says nothing.
+    /// If the replica returns no state.
     pub async fn replica(
         &self,
         partition: PartitionId,
@@ -233,8 +232,7 @@ impl Client {
         self.replica_state(&target, &PartitionState { partition, generation }).await
     }
 
-    /// Where the members are that a leader names, copies first. Nothing if it names none, or if nobody has heard of one of
-    /// their nodes yet.
+    /// Resolves a leader's member list, full replicas first. Returns `None` if it is empty or a node is unknown.
     fn locate(&self, seats: &[Seat], listed: &[Located]) -> Option<Vec<Located>> {
         let locate = |seat: &Seat| {
             let known = listed.iter().find(|(target, _)| target.place == seat.place);
@@ -246,11 +244,11 @@ impl Client {
         (!located.is_empty()).then_some(located)
     }
 
-    /// Compares the replicas of a partition, and lets those that differ from most copy again; `progress` is told how
-    /// far this has come. For a large partition it takes as long as a merge.
+    /// Compares a partition's replicas and rebuilds those that differ from the majority, reporting to `progress`. Takes
+    /// as long as a flush for a large partition.
     ///
     /// # Errors
-    /// If there is no such partition, or nobody leads it for too long.
+    /// If the partition does not exist or has no leader for too long.
     pub async fn compare_replicas(
         &self,
         partition: PartitionId,
@@ -285,10 +283,10 @@ impl Client {
         }
     }
 
-    /// What the group of a partition knows of its table.
+    /// The table settings stored in a partition.
     ///
     /// # Errors
-    /// If there is no such partition, or nobody who leads it answers.
+    /// If the partition does not exist or no leader responds.
     pub async fn partition_settings(&self, partition: PartitionId) -> Result<PartitionSettings, Error> {
         let route = self.route_of(partition).await?;
         let question = AskSettings { partition, generation: route.generation };
@@ -298,7 +296,7 @@ impl Client {
         Ok((&known.settings).into())
     }
 
-    /// The way to a partition, by its row.
+    /// The route to a partition, from its catalogue row.
     pub(crate) async fn route_of(&self, partition: PartitionId) -> Result<Route, Error> {
         let (inner, deadline) = (self.inner(), self.deadline());
         let (prefix, convert) = (partition_key(partition), PartitionRow::from_attributes);
@@ -323,7 +321,7 @@ impl Client {
         Ok((compared.number.into(), read_comparison(compared)))
     }
 
-    /// Asks the replicas of a partition one after the other, until the one that leads answers.
+    /// Tries a partition's replicas in turn until the leader responds.
     pub(crate) async fn ask_leader<M: Message>(
         &self,
         route: &Route,
@@ -340,7 +338,7 @@ impl Client {
         Err(format!("the leader of partition {} is unreachable: {reason}", route.partition))
     }
 
-    /// What a replica says about itself. If it leads, it also names the members of its group.
+    /// Fetches a replica's state. A leader also lists its group's members.
     async fn replica_state(
         &self,
         target: &Target,
@@ -366,7 +364,7 @@ impl Client {
     }
 }
 
-/// The replicas that the catalogue lists, copies first.
+/// The replicas listed in the catalogue, full replicas first.
 fn listed(replicas: &Replicas) -> Vec<Located> {
     let copies = replicas.copies().len();
     let kind = |at: usize| if at < copies { MemberKind::Storage } else { MemberKind::Log };

@@ -1,5 +1,5 @@
-//! The throughput of tables is shared among those who take requests for them. The leader of the catalogue gives out the
-//! shares.
+//! Requests to global admission control, which runs on the catalogue's leader and divides table throughput among
+//! routers and nodes.
 
 use crate::client::Client;
 use crate::limits::SHARES_PATIENCE;
@@ -9,11 +9,10 @@ use evenkeel_wire::message::{Shares, TakeShares};
 use tokio::time::Instant;
 
 impl Client {
-    /// Tells how shares were used, and asks for the next ones. Only routers and nodes may do so, by
-    /// their certificates.
+    /// Reports usage and requests new throughput shares. Requires a router or node certificate.
     ///
     /// # Errors
-    /// If nobody leads the catalogue, or a node of an earlier version does. Then the last shares go on.
+    /// If the catalogue has no leader, or one of an earlier version. The previous shares then stay in effect.
     pub async fn take_shares(&self, used: &TakeShares) -> Result<Shares, Error> {
         let deadline = Instant::now() + SHARES_PATIENCE;
         let frame = self.inner().ask_catalogue(LaneChoice::BySize, used, deadline).await?;

@@ -1,4 +1,4 @@
-//! Operations on tables: the control plane beside partition 0, and the catalogue read as a table.
+//! Table operations: changes go to the control plane, and reads to the catalogue.
 
 use crate::admin::control::{Control, ControlMessage, control_requests};
 use crate::api::attributes::Bounds;
@@ -21,16 +21,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A table to be made.
+/// A table to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateTable {
     /// Its name.
     pub name: String,
-    /// What identifies its items.
+    /// Its key schema.
     pub schema: KeySchema,
-    /// Provisioned throughput, or nothing for on demand.
+    /// Provisioned throughput, or `None` for on demand.
     pub throughput: Option<Throughput>,
-    /// Whether deleting it shall be refused.
+    /// Whether deletion protection is enabled.
     pub deletion_protection: bool,
     /// Keys and values of its tags.
     pub tags: Vec<(String, String)>,
@@ -43,8 +43,7 @@ impl CreateTable {
         CreateTable { name, schema, throughput: None, deletion_protection: false, tags: Vec::new() }
     }
 
-    /// As [`CreateTable::new`], with the names and types of the key attributes: the partition key and, if items shall
-    /// have one, the sort key.
+    /// Like [`CreateTable::new`], from the names and types of the partition key and optional sort key.
     pub fn with_keys(
         name: impl Into<String>,
         partition: (&str, KeyType),
@@ -55,12 +54,12 @@ impl CreateTable {
     }
 }
 
-/// A change of a table; whatever is left out stays as it is.
+/// A table update; omitted fields are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableChange {
     /// Provisioned throughput, or on demand: `Some(None)`.
     pub throughput: Option<Option<Throughput>>,
-    /// Whether deleting it shall be refused.
+    /// Whether deletion protection is enabled.
     pub deletion_protection: Option<bool>,
     /// Tags to be set, by key and value.
     pub tags_set: Vec<(String, String)>,
@@ -68,10 +67,10 @@ pub struct TableChange {
     pub tags_removed: Vec<String>,
 }
 
-/// Pause between two looks at a table that is being made or deleted.
+/// Polling interval while a table is being created or deleted.
 const TABLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// The keys of a table, as errors name them.
+/// Formats a key schema for error messages.
 fn shown(schema: &KeySchema) -> String {
     let one = |key: &KeyAttribute| format!("{} ({})", key.name, key.key_type.name());
     match &schema.sort {
@@ -88,7 +87,7 @@ pub(crate) fn billing(throughput: Option<Throughput>) -> Billing {
 }
 
 impl CreateTable {
-    /// The request that makes it.
+    /// Converts to the wire request.
     pub(crate) fn into_message(self) -> message::CreateTable {
         message::CreateTable {
             name: name_of(&self.name).to_owned(),
@@ -114,16 +113,15 @@ impl TableChange {
 }
 
 impl Client {
-    /// Makes a table. When this returns, the table is being created or already active; the row says
-    /// which.
+    /// Creates a table. The returned row shows whether it is still being created or active.
     ///
     /// # Errors
-    /// [`Error::TableExists`], [`Error::Invalid`], and the others of writes.
+    /// [`Error::TableExists`], [`Error::Invalid`], and other write errors.
     pub async fn create_table(&self, table: CreateTable) -> Result<TableRow, Error> {
         self.create_table_with(table, SettingsChange::default()).await
     }
 
-    /// Makes a table that has settings from the start.
+    /// Creates a table with initial settings.
     ///
     /// # Errors
     /// Those of [`Client::create_table`].
@@ -143,7 +141,7 @@ impl Client {
         table_row(&row)
     }
 
-    /// Makes a table and waits until it is active. One that is there is left as it is, if it has the same keys.
+    /// Creates a table and waits until it is active. An existing table with the same key schema is left unchanged.
     ///
     /// # Errors
     /// [`Error::TableExists`] if it has other keys; those of [`Client::create_table`].
@@ -162,7 +160,7 @@ impl Client {
                 Ok(_) => "created",
                 Err(Error::TableNotFound { .. }) => match client.create_table(table.clone()).await {
                     Ok(row) if row.status == TableStatus::Active => return Ok(()),
-                    // Somebody else may make it at the same moment.
+                    // Another client may create it concurrently.
                     Ok(_) | Err(Error::TableExists { .. }) => "created",
                     Err(error) => return Err(error),
                 },
@@ -175,15 +173,15 @@ impl Client {
         }
     }
 
-    /// Changes a table; yields its row.
+    /// Updates a table and returns its row.
     ///
     /// # Errors
-    /// [`Error::TableNotFound`], [`Error::TableInUse`], [`Error::Invalid`], and the others of writes.
+    /// [`Error::TableNotFound`], [`Error::TableInUse`], [`Error::Invalid`], and other write errors.
     pub async fn update_table(&self, name: &str, change: TableChange) -> Result<TableRow, Error> {
         self.update_table_with(name, change, SettingsChange::default()).await
     }
 
-    /// Changes a table and its settings; yields its row.
+    /// Updates a table and its settings, and returns its row.
     ///
     /// # Errors
     /// Those of [`Client::update_table`].
@@ -203,7 +201,7 @@ impl Client {
     /// Deletes a table and what it holds. The row returned is that of a table being deleted.
     ///
     /// # Errors
-    /// [`Error::TableNotFound`], [`Error::TableInUse`], [`Error::Protected`], and the others of writes.
+    /// [`Error::TableNotFound`], [`Error::TableInUse`], [`Error::Protected`], and other write errors.
     pub async fn delete_table(&self, name: &str) -> Result<TableRow, Error> {
         self.change(name, &message::DeleteTable { name: name_of(name).to_owned() }).await
     }
@@ -224,7 +222,7 @@ impl Client {
     /// The table's current row in the catalogue, whatever its status.
     ///
     /// # Errors
-    /// [`Error::TableNotFound`], and those of reads.
+    /// [`Error::TableNotFound`], and read errors.
     pub async fn describe_table(&self, name: &str) -> Result<TableRow, Error> {
         match self.get_encoded(catalogue_table(), &table_key(name_of(name)), Consistency::Strong).await? {
             Some(row) => table_row(&row),
@@ -232,14 +230,14 @@ impl Client {
         }
     }
 
-    /// At most `limit` names of tables in order, beginning behind `after`, and whether there are more. Tables that the cluster
-    /// has made for itself, such as those of indexes, are not among them.
+    /// Returns up to `limit` sorted table names following `after`, and whether there are more. Omits hidden tables,
+    /// such as those of indexes.
     ///
     /// # Errors
-    /// Those of reads.
+    /// Read errors.
     pub async fn list_tables(&self, after: Option<&str>, limit: usize) -> Result<(Vec<String>, bool), Error> {
         let prefix = tables_prefix();
-        // One more than asked for tells whether there are more.
+        // Read one extra to detect whether there are more.
         let wanted = limit.saturating_add(1);
         let mut rest = RangeRequest {
             upper: successor(&prefix),
@@ -270,12 +268,12 @@ impl Client {
     /// All tables, by name, whatever their status.
     ///
     /// # Errors
-    /// Those of reads.
+    /// Read errors.
     pub async fn tables(&self) -> Result<Vec<TableRow>, Error> {
         self.catalogue_rows(tables_prefix(), TableRow::from_attributes).await
     }
 
-    /// The rows of the catalogue whose keys begin like this, in order.
+    /// The catalogue rows with this key prefix, in order.
     pub(crate) async fn catalogue_rows<T>(
         &self,
         prefix: Vec<u8>,
@@ -304,11 +302,11 @@ impl Client {
         }
     }
 
-    /// How many items a table holds, and how many bytes by DynamoDB's size rules. Each partition is asked at a moment of its
-    /// own; if there are many of them, that may be some seconds ago.
+    /// A table's item count and size by DynamoDB's rules. Not a snapshot across partitions; with many partitions, the
+    /// counts may be a few seconds old.
     ///
     /// # Errors
-    /// Those of reads.
+    /// Read errors.
     pub async fn table_counts(&self, table: &TableRow) -> Result<(u64, u64), Error> {
         let deadline = self.deadline();
         let suffices = |asked: Instant, counts: &[(u64, u64)]| {
@@ -356,7 +354,7 @@ control_requests!(
     message::DeleteTable => Bytes, answered_row;
 );
 
-/// Asks the partition that owns a key how many items it holds, and how many bytes; yields also which keys it owns.
+/// Requests the item count, size and key range of the partition that owns a key.
 struct CountPartition<'a> {
     table: &'a TableRow,
     key: &'a [u8],

@@ -1,10 +1,9 @@
-//! All users of the API, for programs that verify requests. A signature is checked before anything else is known of its
-//! request, so users are not looked up one by one.
+//! A cache of all API users, for programs that authenticate requests. Signatures are checked before anything else, so
+//! users are not looked up individually.
 //!
-//! One question about them stays open at a core that holds the catalogue, and is answered when something differs. Whoever
-//! misses a user has another one asked at once, and waits until the answer is as new as the catalogue was then: a user who
-//! was made a moment ago is never refused. All who miss one meanwhile share the next question, so requests of users who do
-//! not exist, however many, cost one small question at a time.
+//! A long poll to a catalogue replica returns changes. A cache miss triggers a refresh and waits until the cache is as
+//! new as the catalogue was at that time, so a newly created user is never rejected. Concurrent misses share the next
+//! refresh, so any number of requests from unknown users cost one small request at a time.
 
 use crate::admin::users::Users;
 use crate::client::{Inner, random};
@@ -27,7 +26,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-/// The users, and the means to hear more of them.
+/// The cached users and their refresh state.
 pub(crate) struct Mirror {
     kept: Mutex<Kept>,
     users: ArcSwap<Users>,
@@ -40,11 +39,11 @@ pub(crate) struct Mirror {
 #[derive(Default)]
 struct Kept {
     map: Map,
-    /// The slot of the catalogue as of which they hold.
+    /// The catalogue slot that they reflect.
     slot: Slot,
 }
 
-/// How a comparison ended that somebody has wanted.
+/// The result of a requested refresh.
 #[derive(Clone, Default)]
 struct Ended {
     number: u64,
@@ -85,19 +84,19 @@ impl Mirror {
         }
     }
 
-    /// Lets nobody wait any longer.
+    /// Wakes all waiters.
     pub(crate) fn close(&self) {
         self.ended.send_replace(Ended { number: u64::MAX, error: Some(Error::Closed) });
     }
 
-    /// The next question, if one is left, and as of which slot the users are known.
+    /// The next comparison request, if any, and the cache's slot.
     fn question(&self, comparison: &Comparison, waits: bool) -> Option<(CompareMaps, Slot)> {
         let kept = lock(&self.kept);
         Some((comparison.question(&kept.map, waits)?, kept.slot))
     }
 
-    /// Takes over the answer to a question that was asked when the users were `known` as of this slot. If something newer
-    /// has come since, the answer is passed over, and the question is asked again.
+    /// Applies the response to a request sent when the cache was at slot `known`. If the cache has advanced since, the
+    /// response is ignored and the request repeated.
     fn take(&self, comparison: &mut Comparison, answer: &MapsCompared, known: Slot) {
         let mut kept = lock(&self.kept);
         if answer.slot < kept.slot && known != kept.slot {
@@ -111,7 +110,7 @@ impl Mirror {
 }
 
 impl Inner {
-    /// Waits until the users are known as they are now, if they are followed, but not beyond the deadline.
+    /// If users are followed, waits until the cache is current or the deadline passes.
     pub(crate) async fn refresh_users(&self, deadline: Instant) -> Result<(), Error> {
         if !self.config.follow_users {
             return Ok(());
@@ -120,7 +119,7 @@ impl Inner {
         timeout_at(deadline, self.mirror.refresh()).await.map_err(late)?
     }
 
-    /// Hears of all users for the first time. Cores that hold the catalogue need a moment to know all of it.
+    /// Loads all users initially. Catalogue replicas may still be loading their maps.
     pub(crate) async fn first_users(&self) -> Result<(), Error> {
         let deadline = Instant::now() + CATALOGUE_READ_TIMEOUT;
         loop {
@@ -133,15 +132,15 @@ impl Inner {
         }
     }
 
-    /// Makes the users what they are in the catalogue. With `waits` this takes until one of them changes, or a while has
-    /// passed; otherwise until they are known as they are now.
+    /// Synchronizes the cache with the catalogue. With `waits`, long-polls for a change; otherwise returns once the
+    /// cache is current.
     async fn compare_users(&self, waits: bool) -> Result<(), Error> {
         if waits {
             return self.compare_once(true).await.map(drop);
         }
         let deadline = Instant::now() + CATALOGUE_READ_TIMEOUT;
         let latest = self.find_leader(deadline).await?.applied;
-        // Maps follow the catalogue a moment later.
+        // Metadata maps lag slightly behind the catalogue.
         while self.compare_once(false).await? < latest {
             if Instant::now() >= deadline {
                 let message = "no catalogue node has caught up with the catalogue leader".to_owned();
@@ -152,7 +151,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Compares all users; yields the slot of the catalogue as of which they are known now.
+    /// Compares all users and returns the catalogue slot that the cache now reflects.
     async fn compare_once(&self, mut waits: bool) -> Result<Slot, Error> {
         let (mut comparison, mut as_of) = (of_users(), Slot(u64::MAX));
         while let Some((question, known)) = self.mirror.question(&comparison, waits) {
@@ -167,8 +166,8 @@ impl Inner {
         Ok(as_of)
     }
 
-    /// Asks those who hold the catalogue in turn, the leader first, until one knows at least as much as this client. If none
-    /// does, the one that knows the most is right.
+    /// Tries the catalogue replicas, leader first, until one is at least as current as this client. Otherwise uses the
+    /// most current one.
     async fn compare_at_holders(&self, question: &CompareMaps, known: Slot) -> Result<MapsCompared, Error> {
         let route = self.catalogue(None).await?;
         let first = route.replicas.first();
@@ -186,7 +185,7 @@ impl Inner {
         if let Some(answer) = newest {
             return Ok(answer);
         }
-        // The catalogue may have moved. Whoever leads it says where to, for the next time.
+        // The catalogue may have moved. Learn its members from the leader for the next attempt.
         self.find_leader(Instant::now() + CATALOGUE_READ_TIMEOUT).await?;
         let message = format!("cannot load the user list from any catalogue node: {reason}");
         Err(Error::Unavailable { message })
@@ -208,7 +207,7 @@ impl Inner {
     }
 }
 
-/// Compares the users whenever somebody misses one.
+/// Refreshes the cache on misses.
 pub(crate) async fn run_asker(inner: Arc<Inner>) {
     let mirror = &inner.mirror;
     loop {
@@ -223,7 +222,7 @@ pub(crate) async fn run_asker(inner: Arc<Inner>) {
     }
 }
 
-/// Keeps a question about the users open.
+/// Long-polls for changes to users.
 pub(crate) async fn run_follower(inner: Arc<Inner>) {
     let mut failures = 0u32;
     loop {
@@ -257,7 +256,7 @@ mod tests {
     use evenkeel_model::encode_item;
     use evenkeel_wire::message::{KeptRow, ToldRange};
 
-    /// What somebody says who knows these users as of this slot.
+    /// A response with these users at this slot.
     fn told(slot: u64, names: &[&str]) -> MapsCompared {
         let row = |name: &&str| {
             let key = AccessKeyRow { id: format!("key of {name}"), sealed_secret: vec![1], created_ms: 0 };

@@ -1,7 +1,6 @@
-//! Users of the API. The control plane makes and changes them; programs that verify requests follow
-//! them.
+//! API users. The control plane creates and updates them; programs that authenticate requests cache them.
 //!
-//! Secrets pass through here sealed; this crate has no means to open them.
+//! Secrets stay encrypted here; this crate cannot decrypt them.
 
 use crate::admin::control::{Control, control_requests};
 use crate::client::Client;
@@ -15,38 +14,38 @@ use std::sync::Arc;
 
 pub use evenkeel_wire::message::{NewAccessKey, UserAction};
 
-/// An access key as the catalogue has it, with its user.
+/// An access key from the catalogue, with its user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownKey {
-    /// Whose it is.
+    /// The user name.
     pub user: Arc<str>,
-    /// Its secret, sealed.
+    /// The encrypted secret.
     pub sealed_secret: Vec<u8>,
-    /// What the user may do.
+    /// The user's permissions.
     pub rights: Arc<Rights>,
 }
 
-/// A user as the catalogue has it.
+/// A user from the catalogue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownUser {
-    /// What the user may do.
+    /// The user's permissions.
     pub rights: Arc<Rights>,
-    /// SHA-256 of the user's pass, which admin endpoints ask for.
+    /// SHA-256 of the password for admin endpoints.
     pub pass: Option<PassHash>,
 }
 
-/// What is set about a user; whatever is left out stays as it is.
+/// A user update; omitted fields are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserSettings {
-    /// The access key with which the user is made; without one it must be there.
+    /// Creates the user with this access key. If `None`, the user must exist.
     pub create: Option<NewAccessKey>,
-    /// What it may do.
+    /// The user's permissions.
     pub rights: Option<Rights>,
-    /// SHA-256 of its pass, which admin endpoints ask for.
+    /// SHA-256 of the password for admin endpoints.
     pub pass: Option<PassHash>,
 }
 
-/// All users at one moment.
+/// A snapshot of all users.
 #[derive(Default)]
 pub(crate) struct Users {
     by_key: HashMap<String, Arc<KnownKey>>,
@@ -54,7 +53,7 @@ pub(crate) struct Users {
 }
 
 impl Users {
-    /// The users in these rows of the catalogue, each with its key. A row that cannot be read is left out.
+    /// Decodes users from catalogue keys and rows, skipping undecodable rows.
     pub(crate) fn read<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Users {
         let mut users = Users::default();
         for (_, row) in rows {
@@ -81,19 +80,19 @@ impl Users {
 }
 
 impl Client {
-    /// Makes, changes or deletes a user. Routers know of it a moment later.
+    /// Creates, updates or deletes a user. Routers see the change shortly afterwards.
     ///
     /// # Errors
-    /// [`Error::UserExists`], [`Error::UserNotFound`], [`Error::Invalid`], and the others of writes.
+    /// [`Error::UserExists`], [`Error::UserNotFound`], [`Error::Invalid`], and other write errors.
     pub async fn change_user(&self, name: &str, action: UserAction) -> Result<(), Error> {
         let request = message::ChangeUser { name: name.to_owned(), action };
         self.inner().call(&Control(&request), self.deadline()).await
     }
 
-    /// Sets what else belongs to a user, or makes one with it. Routers know of it a moment later.
+    /// Sets a user's permissions and password, optionally creating the user. Routers see the change shortly afterwards.
     ///
     /// # Errors
-    /// Those of [`Client::change_user`]; [`Error::Internal`] from a cluster of a version without rights.
+    /// Those of [`Client::change_user`]; [`Error::Internal`] if the cluster's version predates permissions.
     pub async fn set_user(&self, name: &str, settings: UserSettings) -> Result<(), Error> {
         let UserSettings { create, rights, pass } = settings;
         let rights = rights.map(|rights| rights.words());
@@ -104,17 +103,16 @@ impl Client {
     /// All users, by name.
     ///
     /// # Errors
-    /// Those of reads.
+    /// Read errors.
     pub async fn users(&self) -> Result<Vec<UserRow>, Error> {
         self.catalogue_rows(users_prefix(), UserRow::from_attributes).await
     }
 
-    /// The access key of this id, if the client follows users (see
-    /// [`ClientConfig::follow_users`](crate::ClientConfig::follow_users)). If it is not known, the cluster is asked once more;
-    /// all callers that miss one share that question.
+    /// Finds an access key by ID; requires [`ClientConfig::follow_users`](crate::ClientConfig::follow_users). A miss
+    /// refreshes the cache, and concurrent misses share the refresh.
     ///
     /// # Errors
-    /// Nobody who holds the catalogue answers.
+    /// If no catalogue replica responds.
     pub async fn access_key(&self, id: &str) -> Result<Option<Arc<KnownKey>>, Error> {
         if let Some(known) = self.known_access_key(id) {
             return Ok(Some(known));
@@ -129,20 +127,18 @@ impl Client {
         users.by_key.iter().next().map(|(id, key)| (id.clone(), key.clone()))
     }
 
-    /// Whether there is a user of this name. If it is not known, the cluster is asked once more, as in
-    /// [`access_key`](Client::access_key).
+    /// Whether a user exists. A miss refreshes the cache, as in [`access_key`](Client::access_key).
     ///
     /// # Errors
-    /// Nobody who holds the catalogue answers.
+    /// If no catalogue replica responds.
     pub async fn is_user(&self, name: &str) -> Result<bool, Error> {
         Ok(self.user(name).await?.is_some())
     }
 
-    /// The user of this name. If it is not known, the cluster is asked once more, as in
-    /// [`access_key`](Client::access_key).
+    /// Finds a user by name. A miss refreshes the cache, as in [`access_key`](Client::access_key).
     ///
     /// # Errors
-    /// Nobody who holds the catalogue answers.
+    /// If no catalogue replica responds.
     pub async fn user(&self, name: &str) -> Result<Option<KnownUser>, Error> {
         if let Some(known) = self.known_user(name) {
             return Ok(Some(known));
@@ -151,7 +147,7 @@ impl Client {
         Ok(self.known_user(name))
     }
 
-    /// The user of this name, if the client follows users and has heard of this one.
+    /// The cached user of this name, if the client follows users.
     pub fn known_user(&self, name: &str) -> Option<KnownUser> {
         self.inner().mirror.users().by_name.get(name).cloned()
     }

@@ -1,4 +1,4 @@
-//! Which programs the nodes run, for operators who upgrade a cluster node by node.
+//! Node versions, for rolling upgrades.
 
 use crate::client::Client;
 use evenkeel_caller::{Error, Target, join_all};
@@ -6,29 +6,29 @@ use evenkeel_model::{NodeId, NodeLife, Place, ShardId};
 use evenkeel_wire::message::{AdoptFormats, AskVersions, NodeAddress, Versions};
 use evenkeel_wire::{Kind, decode};
 
-/// A node, and what it says about its program.
+/// The versions reported by a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeVersions {
     /// The node.
     pub node: NodeId,
-    /// What it speaks, or why it says nothing.
+    /// Its supported versions, or the error.
     pub versions: Result<Versions, String>,
 }
 
-/// A core that was asked to write its log in the latest version.
+/// The result of switching a shard to the latest WAL format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Adoption {
-    /// The core.
+    /// The shard.
     pub core: Place,
-    /// Why it does not, if so.
+    /// The error, if it failed.
     pub result: Result<(), String>,
 }
 
 impl Client {
-    /// Asks every node that has not left which versions it speaks, all at the same time.
+    /// Fetches the supported versions of every current node, concurrently.
     ///
     /// # Errors
-    /// Those of reads, if nobody says which nodes there are.
+    /// Read errors, if the nodes cannot be listed.
     pub async fn node_versions(&self) -> Result<Vec<NodeVersions>, Error> {
         let nodes = self.cluster_state().await?.nodes;
         let present = nodes.iter().filter(|node| node.life != NodeLife::Gone);
@@ -36,11 +36,11 @@ impl Client {
         Ok(join_all(asking).await)
     }
 
-    /// Has every core of every node that has not left write its log in the latest version from now on, one after the
-    /// other. Programs of before cannot read it then: there is no way back. It may be repeated.
+    /// Switches every shard of every current node to the latest WAL format, one at a time. Idempotent but irreversible:
+    /// earlier versions cannot read that format.
     ///
     /// # Errors
-    /// Those of reads, if nobody says which nodes there are.
+    /// Read errors, if the nodes cannot be listed.
     pub async fn adopt_formats(&self) -> Result<Vec<Adoption>, Error> {
         let mut adoptions = Vec::new();
         for core in self.cores().await? {
@@ -50,7 +50,7 @@ impl Client {
         Ok(adoptions)
     }
 
-    /// Every core of every node that has not left.
+    /// Every shard of every current node.
     pub(crate) async fn cores(&self) -> Result<Vec<Target>, Error> {
         let nodes = self.cluster_state().await?.nodes;
         let present = nodes.iter().filter(|node| node.life != NodeLife::Gone).map(|node| &node.address);
@@ -82,7 +82,7 @@ mod tests {
     use evenkeel_wire::message::{ClusterState, NodeState, ShardLoad};
     use std::sync::Mutex;
 
-    /// What the control plane says of these nodes.
+    /// A cluster state with these nodes.
     fn state(nodes: &[NodeAddress]) -> ClusterState {
         let state = |address: &NodeAddress| NodeState {
             address: address.clone(),

@@ -17,24 +17,24 @@ use evenkeel_model::{
 };
 use std::convert::identity;
 
-/// Which sort keys a query wants.
+/// A query's sort key condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SortCondition {
-    /// All of them.
+    /// Any sort key.
     All,
-    /// This one.
+    /// Equal to the value.
     Equals(KeyValue),
-    /// Those below this one.
+    /// Less than the value.
     Less(KeyValue),
-    /// Those below and this one.
+    /// Less than or equal to the value.
     LessOrEqual(KeyValue),
-    /// Those above this one.
+    /// Greater than the value.
     Greater(KeyValue),
-    /// Those above and this one.
+    /// Greater than or equal to the value.
     GreaterOrEqual(KeyValue),
-    /// Those from the first to the second, both included.
+    /// Between the two values, inclusive.
     Between(KeyValue, KeyValue),
-    /// Strings or binaries that begin like this.
+    /// Strings or binaries with this prefix.
     BeginsWith(KeyValue),
 }
 
@@ -43,13 +43,13 @@ pub enum SortCondition {
 pub struct Query {
     /// The partition key.
     pub partition: KeyValue,
-    /// The sort keys wanted.
+    /// The sort key condition.
     pub sort: SortCondition,
     /// Whether to begin with the greatest sort key.
     pub reverse: bool,
-    /// Most items of a page; nothing for as many as a page holds.
+    /// Maximum items per page; `None` for a full page.
     pub limit: Option<u32>,
-    /// Where the page before ended.
+    /// Where the previous page ended.
     pub after: Option<PageKey>,
 }
 
@@ -69,7 +69,7 @@ pub struct PageKey(pub(crate) Vec<u8>);
 pub struct ResultPage {
     /// The items.
     pub items: Vec<Attributes>,
-    /// Where the next page begins; nothing if this is the last.
+    /// Where the next page starts; `None` on the last page.
     pub after: Option<PageKey>,
 }
 
@@ -164,7 +164,7 @@ impl Client {
     }
 }
 
-/// Moves the end at which reading begins behind a key; never makes the range larger.
+/// Advances the start of the read past a key. Never widens the range.
 pub(crate) fn begin_after(range: &mut RangeRequest, after: &[u8]) {
     if range.reverse {
         if range.upper.as_deref().is_none_or(|upper| after < upper) {
@@ -214,7 +214,7 @@ pub(crate) fn encode_checked(item: &Attributes) -> Result<Vec<u8>, Error> {
         }
     }
     let encoded = encode_item(item);
-    // Sets and maps built by hand may be empty or out of order, which the node would refuse.
+    // Hand-built sets and maps may be empty or unsorted, which the node would reject.
     match ItemView::check(&encoded) {
         Ok(_) => Ok(encoded),
         Err(error) => Err(Error::invalid(error.to_string())),
@@ -267,10 +267,10 @@ fn check_type(wanted: &KeyAttribute, value: &KeyValue) -> Result<(), Error> {
     if found == wanted.key_type { Ok(()) } else { Err(misfit(KeyFault::Type(wanted, found.name()))) }
 }
 
-/// A range of encoded keys: the least one, and the least one behind it.
+/// An encoded key range: inclusive lower and exclusive upper bound.
 pub(crate) type Bounds = (Vec<u8>, Option<Vec<u8>>);
 
-/// Where a page of this range begins that follows another one, or the first one.
+/// The routing hint for the first or next page of a range.
 pub(crate) fn begin_hint((lower, upper): Bounds, reverse: bool, after: Option<&PageKey>) -> KeyHint {
     KeyHint::at(match (after, upper) {
         (Some(PageKey(after)), _) => after.clone(),
@@ -279,10 +279,10 @@ pub(crate) fn begin_hint((lower, upper): Bounds, reverse: bool, after: Option<&P
     })
 }
 
-/// The encoded keys that a query wants.
+/// A query's encoded key range.
 ///
 /// # Errors
-/// The query does not suit the table's key.
+/// If the query does not match the key schema.
 pub(crate) fn query_range(schema: &KeySchema, query: &Query) -> Result<Bounds, Error> {
     check_query(schema, query)?;
     Ok(query_bounds(query))
@@ -318,13 +318,12 @@ pub(crate) fn check_query(schema: &KeySchema, Query { partition, sort, .. }: &Qu
     }
 }
 
-/// The same without a look at the table.
+/// A query's encoded key range, without schema validation.
 pub(crate) fn query_bounds(query: &Query) -> Bounds {
     query_bounds_in(query, identity)
 }
 
-/// The same, where something else stands in place of the keys that a table has: `place` turns each of them, or its beginning,
-/// into that.
+/// A query's bounds in another key space: `place` maps each key or prefix into it.
 pub(crate) fn query_bounds_in(
     Query { partition, sort, .. }: &Query,
     place: impl Fn(Vec<u8>) -> Vec<u8>,

@@ -14,23 +14,23 @@ pub use evenkeel_wire::message::{Attempt, Terms};
 use evenkeel_wire::message::{Range, RangeOfIndex, Sought};
 use evenkeel_wire::{DecodeError, Frame, encode};
 
-/// A range of encoded keys of a table, and how much of it is wanted.
+/// A read of an encoded key range, with limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeRequest {
-    /// The least encoded key wanted.
+    /// The inclusive lower bound.
     pub lower: Vec<u8>,
-    /// The least encoded key behind the range; nothing for no end.
+    /// The exclusive upper bound; `None` if unbounded.
     pub upper: Option<Vec<u8>>,
-    /// How current the items must be.
+    /// The read consistency.
     pub consistency: Consistency,
     /// Whether to begin at the upper end.
     pub reverse: bool,
-    /// Most items wanted; at least 1.
+    /// Maximum items; at least 1.
     pub items_max: u32,
-    /// Most data wanted, by DynamoDB's item sizes; the item that reaches it is the last one.
+    /// Size limit, by DynamoDB's item sizes. The item that reaches it is the last one.
     pub bytes_max: u32,
-    /// The condition for an item to be in the page, as [`Condition::encode`](crate::expression::Condition::encode) made
-    /// it. Items that do not meet it count towards the limits all the same.
+    /// A filter encoded by [`Condition::encode`](crate::expression::Condition::encode). Filtered-out items count
+    /// towards the limits.
     pub filter: Option<Vec<u8>>,
 }
 
@@ -54,8 +54,8 @@ impl Client {
         found
     }
 
-    /// Replaces one item by one that [`encode_item`](crate::encode_item) made; returns the one before if
-    /// `return_old`. It is durable when this returns.
+    /// Puts an item encoded by [`encode_item`](crate::encode_item), and returns the old one if `return_old`. The write
+    /// is durable on return.
     ///
     /// # Errors
     /// See [`Error`]; after [`Error::OutcomeUnknown`] the write may have happened or not.
@@ -84,8 +84,8 @@ impl Client {
         Ok(self.write_encoded(table, key, Change::Delete, terms).await?.old)
     }
 
-    /// Writes one item on terms. It is durable when this returns. A write without a name is given one, so that it
-    /// is applied once, however often it has to be repeated before the deadline.
+    /// Writes one item with options. The write is durable on return. A write without a token gets one, so that it is
+    /// applied once however often it is retried.
     ///
     /// # Errors
     /// As for [`Client::put_encoded`]; [`Error::ConditionFailed`] if the condition does not hold.
@@ -113,8 +113,7 @@ impl Client {
         written
     }
 
-    /// Reads consecutive items, over as many partitions as it takes, up to a limit of the request or to
-    /// the end of its range. Each partition is read at a moment of its own.
+    /// Reads a range across partitions, up to a limit or its end. The result is not a snapshot across partitions.
     ///
     /// # Errors
     /// See [`Error`]; nothing was changed.
@@ -122,7 +121,7 @@ impl Client {
         self.range_in(table, None, request).await
     }
 
-    /// The same, or rows of a local index.
+    /// Reads a range of a table or local index.
     pub(crate) async fn range_in(
         &self,
         table: &TableRow,
@@ -177,7 +176,7 @@ impl Client {
 pub(crate) struct LocalRows {
     /// The id of the index.
     pub(crate) index: u8,
-    /// Whether each one is to come with its item of the table, and not with what the index holds of it.
+    /// Whether to return full table items instead of the index's projection.
     pub(crate) whole: bool,
 }
 
@@ -201,7 +200,7 @@ struct Step {
     part: Part,
     /// Whether the partition holds more of the range.
     more: bool,
-    /// The range that was asked of the partition.
+    /// The range requested from the partition.
     lower: Vec<u8>,
     upper: Option<Vec<u8>>,
 }

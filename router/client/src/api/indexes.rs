@@ -1,4 +1,4 @@
-//! Tables with indexes, streams and expiry, and what only tables with local indexes are asked.
+//! Tables with indexes, streams and TTL, and requests specific to local indexes.
 
 use crate::admin::control::{Control, control_requests};
 use crate::admin::tables::{CreateTable, TableChange, answered_row, billing, table_row};
@@ -15,16 +15,16 @@ use evenkeel_wire::message::{
 };
 use evenkeel_wire::{DecodeError, Frame, decode, encode};
 
-/// A change of what the partitions of a table do besides keeping its items; whatever is left out stays as it is.
+/// An update of table features; omitted fields are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DutiesChange {
-    /// A global index that is made or deleted.
+    /// A global index to create or delete.
     pub index: Option<IndexChange>,
-    /// Provisioned throughput of global indexes by their names, or nothing for on demand.
+    /// Provisioned throughput by global index name; `None` for on demand.
     pub throughputs: Vec<(String, Option<Throughput>)>,
-    /// What becomes of its stream.
+    /// The stream change.
     pub stream: Option<StreamChange>,
-    /// What becomes of the expiry of its items.
+    /// The TTL change.
     pub expiry: Option<ExpiryChange>,
 }
 
@@ -33,8 +33,8 @@ fn billings(throughputs: Vec<(String, Option<Throughput>)>) -> Vec<(String, Bill
 }
 
 impl Client {
-    /// Makes a table that has indexes, a stream or expiry from the start. The cluster fills in versions, hidden tables and
-    /// times. `throughputs` are those of global indexes by their names; the others are paid for like the table.
+    /// Creates a table with indexes, a stream or TTL. The cluster fills in versions, hidden tables and timestamps.
+    /// `throughputs` is by global index name; other indexes are billed like the table.
     ///
     /// # Errors
     /// Those of [`Client::create_table`].
@@ -50,7 +50,7 @@ impl Client {
         table_row(&self.inner().call(&Control(&asked), self.deadline()).await?)
     }
 
-    /// Changes a table, its settings, and what its partitions do besides keeping its items; yields its row.
+    /// Updates a table, its settings and its features, and returns its row.
     ///
     /// # Errors
     /// Those of [`Client::update_table`].
@@ -72,9 +72,8 @@ impl Client {
         self.change(name, &asked).await
     }
 
-    /// Reads consecutive rows of a local index. The bounds are keys of the index
-    /// ([`in_local_index`](crate::model::index::in_local_index)). If `whole`, each row comes with its item of the table, and
-    /// not with what the index holds of it.
+    /// Reads a range of a local index, bounded by index keys ([`in_local_index`](crate::model::index::in_local_index)).
+    /// If `whole`, returns full table items instead of the index's projection.
     ///
     /// # Errors
     /// See [`Error`]; nothing was changed.
@@ -88,8 +87,8 @@ impl Client {
         self.range_in(table, Some(LocalRows { index, whole }), request).await
     }
 
-    /// How much data there is with one partition key, by DynamoDB's rules: items, and their rows in local indexes. `key` is
-    /// the encoded key of one of the items.
+    /// The size of an item collection by DynamoDB's rules, including local index rows. `key` is the encoded key of one
+    /// of its items.
     ///
     /// # Errors
     /// See [`Error`]; nothing was changed.
@@ -98,10 +97,10 @@ impl Client {
     }
 }
 
-/// What sorts the rows of an index, and its id if it is a local one. Its definition stands in the table's row.
+/// An index's key schema, and its ID if it is local, from the table's row.
 ///
 /// # Errors
-/// There is no such index; it is not filled yet; or it cannot be asked by a single partition key.
+/// If the index does not exist, is still backfilling, or cannot be queried by a single partition key.
 pub(crate) fn find_index(table: &TableRow, name: &str) -> Result<(KeySchema, Option<u8>), Error> {
     let Duties { local, global, .. } = &table.duties;
     if let Some(index) = local.iter().find(|index| index.name == name) {
@@ -129,7 +128,7 @@ pub(crate) fn find_index(table: &TableRow, name: &str) -> Result<(KeySchema, Opt
     }
 }
 
-/// Asks the partition that owns a key how much there is with the same partition key.
+/// Requests the size of a key's item collection.
 struct Weigh<'a> {
     table: &'a TableRow,
     key: &'a [u8],

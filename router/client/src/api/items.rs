@@ -1,10 +1,8 @@
-//! Typed items: structs that serde knows, keys as plain values, and conditions and updates that are built.
+//! The typed API: serde items, plain values as keys, and builders for conditions and updates.
 //!
-//! [`Items`] makes requests. Their methods say more about them, and awaiting them carries them out. Each owns all that
-//! it needs and asks nobody before.
+//! [`Items`] creates request builders. Each owns its data and does no I/O until awaited.
 //!
-//! What is built here ends up as encoded keys, items and programs, which `encoded` sends. Nothing here knows of
-//! connections.
+//! Builders produce encoded keys, items and programs, which `encoded` sends. This module knows nothing of connections.
 
 mod batch;
 mod change;
@@ -38,7 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use update::Changes;
 
-/// The items of one table. It costs next to nothing to make, and asks nobody.
+/// A handle to one table's items. Cheap to create, without I/O.
 #[derive(Clone)]
 pub struct Items {
     client: Client,
@@ -64,7 +62,7 @@ impl Items {
         GetItems { items: self.clone(), keys, consistency: Consistency::Strong, are_together: false }
     }
 
-    /// Puts an item, in place of one with the same key.
+    /// Puts an item, replacing any with the same key.
     pub fn put(&self, item: impl ToItem) -> WriteItem {
         self.order(item.into_item().map(Deed::Put))
     }
@@ -74,7 +72,7 @@ impl Items {
         self.order(Ok(Deed::Delete(key.into_key())))
     }
 
-    /// Changes the item with this key, or makes it.
+    /// Updates or creates the item with this key.
     pub fn update(&self, key: impl ToKey) -> UpdateItem {
         let (changes, demands) = (Changes::default(), Demands::default());
         UpdateItem { items: self.clone(), key: key.into_key(), changes, demands }
@@ -90,7 +88,7 @@ impl Items {
         ScanItems::new(self.clone())
     }
 
-    /// What a secondary index of this name holds of them.
+    /// A handle to the secondary index of this name.
     pub fn index(&self, name: impl Into<Arc<str>>) -> Index {
         Index { items: self.clone(), name: name.into() }
     }
@@ -100,7 +98,7 @@ impl Items {
     }
 }
 
-/// A request that is being carried out.
+/// The future of a running request.
 type Begun<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 macro_rules! awaited {
@@ -130,8 +128,8 @@ awaited! {
 macro_rules! timed {
     ($($request:ident($($items:ident).+))*) => {$(
         impl $request {
-            /// Lets each operation take this long, retries included, instead of what the client's configuration says. A
-            /// page is an operation, and so is each item of many.
+            /// Overrides the configured timeout per operation, including retries. Each page, and each item of a batch,
+            /// is one operation.
             pub fn within(mut self, timeout: Duration) -> $request {
                 self.$($items).+.client = self.$($items).+.client.within(timeout);
                 self
@@ -147,8 +145,8 @@ timed! {
 macro_rules! eventual {
     ($($request:ident($($consistency:ident).+))*) => {$(
         impl $request {
-            /// Takes items as they were not long ago, from the replica in the client's own zone. That is faster, and
-            /// spares the leader. A client without a zone reads current items all the same.
+            /// Uses eventually consistent reads from the replica in the client's zone, which is faster and offloads the
+            /// leader. A client without a zone still reads consistently.
             pub fn eventually(mut self) -> $request {
                 self.$($consistency).+ = Consistency::Eventual;
                 self

@@ -1,7 +1,7 @@
-//! Writes many items at the same time, and those of one key one after the other.
+//! Concurrent bulk writes that preserve per-key order.
 //!
-//! An item's key chooses its lane, and each lane writes one item at a time. Every queue is bounded, and the bytes of all
-//! items under way together are bounded too: a slow cluster makes whoever deals wait.
+//! An item's key selects its lane, and each lane writes one item at a time. Queues and total in-flight bytes are
+//! bounded, so a slow cluster blocks the producer.
 
 use crate::limits::TIMEOUT_DEFAULT;
 use crate::{Client, Error, TableRow};
@@ -11,29 +11,29 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-/// How long one item is tried while the cluster says that it is too busy or full.
+/// How long to retry an item while the cluster is overloaded or full.
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// How long no write at all may be acknowledged before one without an answer fails.
+/// A write without a response fails once no write has been acknowledged for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Items that wait in each lane behind the one being written.
 const LANE_ITEMS_MAX: usize = 4;
-/// Encoded items under way, in units of 1 KiB.
+/// Maximum size of in-flight encoded items, in KiB.
 const MEMORY_KIB_MAX: usize = 64 * 1024;
 
 const _: () = assert!(SILENCE_MAX.as_millis() < TIMEOUT_DEFAULT.as_millis(), "the first timeout tells");
 const _: () = assert!(MEMORY_KIB_MAX * 1024 > evenkeel_model::limits::STORED_ITEM_BYTES_MAX);
 
-/// Writes many items at the same time, those of one key in their order. `T` is what the caller knows an item by. When it is
-/// dropped, what was dealt is still written.
+/// Writes items concurrently, preserving per-key order. `T` is the caller's item identifier. Submitted items are still
+/// written after it is dropped.
 pub struct Lanes<T> {
     lanes: Vec<mpsc::Sender<Job<T>>>,
     memory: Arc<Semaphore>,
     runtime: tokio::runtime::Handle,
 }
 
-/// The other side has ended: there is nobody left to tell.
+/// The receiving side has closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("write cancelled: the caller has gone")]
 pub struct Ended;
@@ -41,7 +41,7 @@ pub struct Ended;
 struct Job<T> {
     name: T,
     key: Vec<u8>,
-    /// The encoded item; nothing to delete it.
+    /// The encoded item; `None` for a delete.
     item: Option<Vec<u8>>,
     memory: OwnedSemaphorePermit,
 }
@@ -56,9 +56,8 @@ struct Writer {
 }
 
 impl<T: Send + 'static> Lanes<T> {
-    /// Starts so many lanes, each with one write under way. `ended` is told what became of each item; it closes when all
-    /// are written and nothing more is dealt. An item that the cluster refuses as such is passed over; after any other error
-    /// its lane ends.
+    /// Starts `lanes` lanes, each with one write in flight. `ended` receives each result, and closes once submission
+    /// has ended and all items are written. An invalid item is skipped; any other error stops its lane.
     pub fn start<E>(client: Client, table: Arc<TableRow>, lanes: u16, ended: mpsc::Sender<E>) -> Lanes<T>
     where
         E: From<(T, Result<(), Error>)> + Send + 'static,
@@ -74,8 +73,8 @@ impl<T: Send + 'static> Lanes<T> {
         Lanes { lanes, memory, runtime: tokio::runtime::Handle::current() }
     }
 
-    /// Hands an encoded item to the lane of its key, or its deletion if there is none; waits while too much is under way.
-    /// Not to be called on a thread of the runtime.
+    /// Submits a put, or a delete if `item` is `None`. Blocks while too much is in flight, so it must not be called on
+    /// a runtime thread.
     ///
     /// # Errors
     /// [`Ended`]
@@ -132,8 +131,8 @@ impl Writer {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Whether the same write may succeed later. One that may have happened is made again, for the item is
-    /// the same; but where nobody has had an answer for long, there is no cluster any more.
+    /// Whether an error is transient. Unknown outcomes are retried, since the write is idempotent, unless no lane has
+    /// had a response for so long that the cluster seems down.
     fn is_passing(&self, error: &Error) -> bool {
         match error {
             Error::Overloaded { .. }

@@ -1,5 +1,5 @@
-//! Requests that name their table. They tell what they know of their key before they know the table, so that one look-up
-//! finds both the table and the partition.
+//! Requests by table name. They supply a key hint before the schema is known, so that one look-up finds both the table
+//! and the partition.
 
 use crate::api::table_lookup::KeyHint;
 use crate::client::Client;
@@ -11,12 +11,11 @@ use evenkeel_model::{Attribute, AttributeValue, Attributes, encode_item};
 use std::sync::Arc;
 use tokio::time::timeout;
 
-/// Most bytes of attributes that a look-up takes along. Items that have more are looked up once their table is known.
+/// Maximum attribute bytes in a look-up. Larger items are routed once their table is known.
 const ATTRIBUTES_BYTES_MAX: usize = 8 * 1024;
 
-/// Does something with the table of a name; `$hint` tells what is known of the key. If the request is refused because of
-/// its table, and another one has taken the name since the client heard of it, all begins again with that one. The whole
-/// has the time of one operation.
+/// Runs a request on a named table, with `$hint` as the key hint. If it is rejected because the table was recreated
+/// since it was cached, it restarts on the new table. One operation timeout covers everything.
 macro_rules! with_table {
     ($client:expr, $name:expr, $hint:expr, |$opened:ident, $table:ident| $work:expr) => {{
         let mut client = $client.for_one_request();
@@ -34,15 +33,14 @@ macro_rules! with_table {
 }
 pub(crate) use with_table;
 
-/// Whether a request was refused because of its table, or may have been.
+/// Whether the error may be due to a stale table definition.
 pub(crate) fn is_by_table<T>(result: &Result<T, Error>) -> bool {
     matches!(result, Err(Error::TableNotFound { .. } | Error::TableInUse { .. } | Error::Invalid { .. }))
 }
 
 impl Client {
-    /// Whether these tables are still the ones of their names, with the same indexes. Ask this before you refuse a request
-    /// because of their keys: a table may have been made anew since the client heard of it. If there is no quick answer, this
-    /// returns true.
+    /// Whether these tables still own their names and have the same indexes. Call this before rejecting a request for
+    /// its keys, since a table may have been recreated. Returns true if there is no prompt response.
     pub async fn are_current(&self, tables: &[Arc<TableRow>]) -> bool {
         let client = self.surely();
         let asking = async {
@@ -62,14 +60,14 @@ impl Client {
 }
 
 impl KeyHint {
-    /// The key is among these attributes, whichever of them it is.
+    /// A hint from attributes that include the key.
     pub fn among(item: &Attributes) -> KeyHint {
         let keys = item.iter().filter(|attribute| may_be_key(attribute)).cloned();
         let encoded = encode_item(&Attributes::new(keys.collect()));
         if encoded.len() <= ATTRIBUTES_BYTES_MAX { KeyHint::Item(encoded) } else { KeyHint::Nothing }
     }
 
-    /// The key is this one, encoded; or reading begins at this end of a range.
+    /// A hint from an encoded key or the starting bound of a range.
     pub fn at(key: Vec<u8>) -> KeyHint {
         if key.len() <= ITEM_KEY_BYTES_MAX { KeyHint::Encoded(key) } else { KeyHint::Nothing }
     }
@@ -92,7 +90,7 @@ mod tests {
         AttributeValue::S("x".repeat(bytes))
     }
 
-    /// Two looks at when the parts of a request must have ended, and when what goes on behind its answer.
+    /// Samples a request's deadline twice, then that of its background work.
     async fn deadlines(client: &Client) -> Result<[Instant; 3], Error> {
         with_table!(client, "berths", || KeyHint::Nothing, |opened, table| {
             Ok([opened.deadline(), opened.surely().deadline(), opened.untraced().deadline()])
@@ -110,7 +108,7 @@ mod tests {
         assert!(behind > first && client.deadline() > first, "others have time of their own");
     }
 
-    /// The names of the attributes that a look-up takes along.
+    /// The attribute names included in a look-up.
     fn taken(item: &Attributes) -> Option<Vec<String>> {
         let KeyHint::Item(item) = KeyHint::among(item) else { return None };
         let attributes = ItemView::check(&item).unwrap().to_attributes().into_vec();

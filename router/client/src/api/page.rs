@@ -13,8 +13,7 @@ pub struct ItemPage {
     items: usize,
     scanned: u64,
     scanned_bytes: u64,
-    /// Whether the page ended at a limit, so that the range may hold more behind the last item; false
-    /// if the range has ended.
+    /// True if the page stopped at a limit, false if it reached the end of the range.
     pub more: bool,
 }
 
@@ -66,7 +65,7 @@ impl ItemPage {
     }
 }
 
-/// The rows of one answer.
+/// The rows of one response.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
     body: Bytes,
@@ -85,7 +84,7 @@ struct Row {
 }
 
 impl Part {
-    /// The rows of an answer, and whether its partition holds more behind them.
+    /// Decodes a response's rows, and whether its partition has more.
     pub(crate) fn read(frame: &Frame) -> Result<(Part, bool), DecodeError> {
         let page = decode::<Page>(frame)?;
         let row =

@@ -18,38 +18,38 @@ use tokio::time::Instant;
 /// Bytes of a [`Turn`] in a key.
 const TURN_BYTES: usize = 10;
 
-/// A shard of a table's stream: the records that one partition has made.
+/// A stream shard: the records written by one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedShard {
-    /// The least key of the partition that keeps them now; whoever owns this key is asked for them.
+    /// The lower bound of the partition that now stores the records. Reads are routed by this key.
     pub lower: Vec<u8>,
-    /// The partition that has made them.
+    /// The partition that wrote them.
     pub partition: PartitionId,
-    /// The one whose split has made that partition, if there were records before.
+    /// The parent partition, if there were records before the split.
     pub parent: Option<PartitionId>,
-    /// They stand behind this slot.
+    /// The records start after this slot.
     pub begins: Slot,
-    /// The slot behind which there are none, if the partition was split.
+    /// The slot at which the shard ends, if the partition was split.
     pub ends: Option<Slot>,
-    /// Behind this slot there were none when the cluster was asked.
+    /// There were no records after this slot at the time of the request.
     pub last: Slot,
-    /// When the first one may have been made, in milliseconds since the Unix epoch.
+    /// The earliest possible record time, in Unix milliseconds.
     pub began_ms: u64,
 }
 
 /// Records of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedPage {
-    /// Where to go on; nothing if the shard has ended.
+    /// Where to resume; `None` if the shard has ended.
     pub next: Option<Turn>,
-    /// The first record that is still there.
+    /// The oldest retained record.
     pub oldest: Turn,
-    /// The changes with their places, as [`Change::parse`](crate::model::changes::Change::parse) reads them.
+    /// The changes and their positions, for [`Change::parse`](crate::model::changes::Change::parse).
     pub changes: Vec<(Turn, StoredItem)>,
 }
 
 impl Client {
-    /// The shards of a table's stream that can be read, parents before the shards that have followed them.
+    /// The readable shards of a table's stream, parents before children.
     ///
     /// # Errors
     /// See [`Error`].
@@ -59,8 +59,7 @@ impl Client {
         Ok(self.inner().shards.get(table.id, deadline, |_, _| false, ask).await?.to_vec())
     }
 
-    /// The same, for those who read a long list in parts: what the client has heard some seconds ago will do if it
-    /// `suffices`.
+    /// Lists stream shards for paginated callers: reuses a list cached within the last few seconds if it `suffices`.
     ///
     /// # Errors
     /// See [`Error`].
@@ -75,8 +74,8 @@ impl Client {
         Ok(self.inner().shards.get(table.id, deadline, suffices, ask).await?.to_vec())
     }
 
-    /// The shard of this partition, if it can be read. All partitions of the table are asked only if the client has not heard
-    /// of the shard yet. The records of a shard stay where they are, also when partitions are split.
+    /// This partition's stream shard, if readable. Queries all partitions only if the shard is not cached. A shard's
+    /// records never move, even in splits.
     ///
     /// # Errors
     /// See [`Error`].
@@ -105,13 +104,12 @@ impl Client {
         for feed in feeds.await? {
             shards.extend(feed.shards.iter().map(|shard| FeedShard::of(shard, &feed)));
         }
-        // Whoever follows a split begins later than what was there before it.
+        // Children start later than their parents.
         shards.sort_by_key(|shard| (shard.began_ms, shard.begins, shard.partition));
         Ok(shards)
     }
 
-    /// Reads at most `records_max` records of a shard, beginning with the one at `from` or the next one behind it. The shard
-    /// may have ended since somebody asked for it.
+    /// Reads up to `records_max` records at or after `from`. The shard may have ended since it was listed.
     ///
     /// # Errors
     /// See [`Error`]; [`Error::Invalid`] if the table has no stream.
@@ -129,10 +127,10 @@ impl Client {
         if shard.ends.is_some() {
             return Ok(page);
         }
-        // If its partition was split, the left half goes on with the same feed, but these are records of another shard.
+        // After a split the left child continues the feed, but its records belong to another shard.
         let (_, feed) = self.inner().call(&AskShards { table, key }, deadline).await?;
         let now = feed.shards.iter().find(|now| now.partition == shard.partition);
-        // One that is not named any more has ended without records, or they are gone.
+        // An unlisted shard ended without records, or its records were trimmed.
         let end = now.map_or(Some(Slot(0)), |now| now.ends);
         Ok(match end {
             Some(end) => page.before(end),
@@ -150,7 +148,7 @@ impl FeedShard {
 }
 
 impl FeedPage {
-    /// What of it stands before a slot, with which the shard ends.
+    /// Truncates the page before the shard's end slot.
     fn before(mut self, end: Slot) -> FeedPage {
         self.changes.retain(|(turn, _)| turn.slot < end);
         self.next = self.next.filter(|next| next.slot < end);
@@ -158,7 +156,7 @@ impl FeedPage {
     }
 }
 
-/// Asks the partition that owns a key about its feed; yields also which keys it owns.
+/// Requests the feed state and key range of the partition that owns a key.
 struct AskShards<'a> {
     table: &'a TableRow,
     key: &'a [u8],
@@ -220,7 +218,7 @@ impl Request for ReadShard<'_> {
     }
 }
 
-/// The turn with which the key of a change ends.
+/// The feed position at the end of a change's key.
 fn turn_of(key: &[u8]) -> Option<Turn> {
     Turn::from_bytes(key.last_chunk::<TURN_BYTES>()?)
 }

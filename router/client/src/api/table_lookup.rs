@@ -1,5 +1,5 @@
-//! Tables by name. A request that does not know its table yet tells what it knows of its key, so that one look-up finds both
-//! the table and the partition.
+//! Table look-up by name. A request for an uncached table supplies a key hint, so that one look-up finds both the table
+//! and the partition.
 
 use crate::client::Client;
 use crate::limits::CONFIRM_PATIENCE;
@@ -10,30 +10,30 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::{Instant, timeout_at};
 
-/// What is known of a request's key before its table is.
+/// What is known of a request's key before the table's schema is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyHint {
-    /// Nothing that would help. The request then looks up once more.
+    /// No hint; the request needs a second look-up.
     Nothing,
-    /// The key, as [`encode_key`](crate::encode_key) makes it.
+    /// A key encoded by [`encode_key`](crate::encode_key).
     Encoded(Vec<u8>),
-    /// A stored item, as [`encode_item`](crate::encode_item) makes it, that has the key attributes, maybe among others.
+    /// An item encoded by [`encode_item`](crate::encode_item) that includes the key attributes.
     Item(Vec<u8>),
 }
 
-/// The name of a table that is called by its name or, as over HTTP, by its ARN. Region and account do not matter.
+/// Extracts the table name from a name or ARN, ignoring region and account.
 pub(crate) fn name_of(table: &str) -> &str {
     let in_arn = table.strip_prefix("arn:").and_then(|arn| arn.split_once(":table/"));
     in_arn.map_or(table, |(_, name)| name)
 }
 
 impl Client {
-    /// The table of this name, being created or active, and a client for the request that needs it: what was looked up for
-    /// the table need not be looked up again. `hint` is asked only if the table is not known.
+    /// Returns a creating or active table, and a client whose next request reuses the route looked up with it. `hint`
+    /// is called only on a cache miss.
     ///
     /// # Errors
-    /// [`Error::TableNotFound`]; [`Error::TableInUse`] if the table is being created and has indexes, a stream or expiry;
-    /// [`Error::Unavailable`] if no metadata server answers.
+    /// [`Error::TableNotFound`]; [`Error::TableInUse`] if the table is being created and has indexes, a stream or TTL;
+    /// [`Error::Unavailable`] if no metadata server responds.
     pub async fn open_table(
         &self,
         name: &str,
@@ -42,7 +42,7 @@ impl Client {
         let (deadline, name) = (self.deadline(), name_of(name));
         let absent = || Error::TableNotFound { table: name.to_owned() };
         if name.is_empty() {
-            // That is the catalogue's own table, for which nobody may ask.
+            // That name is the catalogue's, which is not accessible.
             return Err(absent());
         }
         if let Some(table) = self.known_table(name) {
@@ -76,35 +76,32 @@ impl Client {
         if self.is_sure { None } else { lock(&self.inner().lookups.cache).table(name) }
     }
 
-    /// A client of the same connections that trusts no table that it has heard of before. It is for a request that was
-    /// refused because of its table: another one may have taken the name since.
+    /// A clone that bypasses cached tables, for retrying a request whose table may have been recreated.
     pub fn surely(&self) -> Client {
         let mut client = self.clone();
         (client.is_sure, client.prefetched) = (true, None);
         client
     }
 
-    /// Remembers the places of so many partitions from now on, in place of
-    /// [`ClientConfig::cached_routes`](crate::ClientConfig::cached_routes).
+    /// Sets the route cache capacity, overriding [`ClientConfig::cached_routes`](crate::ClientConfig::cached_routes).
     pub fn cache_routes(&self, most: usize) {
         lock(&self.inner().lookups.cache).set_max(most);
     }
 
-    /// The change of the catalogue up to which the client was last sure to know all tables.
+    /// The catalogue version at which the cached tables were last known to be current.
     pub fn catalogue_version(&self) -> u64 {
         self.inner().tables_as_of.load(Ordering::Relaxed)
     }
 
-    /// Whether the catalogue has changed since [`Client::catalogue_version`] was this; the client then learns anew of all
-    /// tables that it uses. Ask this before you refuse a request because of a table's properties: a table of the same name
-    /// may have been made since. [`Client::are_current`] says so of single tables, and costs less. If there is no quick
-    /// answer, this returns false.
+    /// Whether the catalogue has changed since this [`Client::catalogue_version`]; if so, the table cache is cleared.
+    /// Call this before rejecting a request for a table's properties, since the table may have been recreated.
+    /// [`Client::are_current`] checks single tables more cheaply. Returns false if there is no prompt response.
     pub async fn has_changed_since(&self, version: u64) -> bool {
         let soon = self.deadline().min(Instant::now() + CONFIRM_PATIENCE);
         timeout_at(soon, self.renew_tables(version, soon)).await.unwrap_or(false)
     }
 
-    /// Forgets all tables if the catalogue has changed since then, and whoever is asked next has heard of it.
+    /// Clears the table cache if the catalogue has changed since `version`, once the metadata server has caught up.
     async fn renew_tables(&self, version: u64, deadline: Instant) -> bool {
         let (inner, lookups) = (self.inner(), &self.inner().lookups);
         let latest = match inner.find_leader(deadline).await {
@@ -112,7 +109,7 @@ impl Client {
             _ => return false,
         };
         if !lookups.servers.are_missing() {
-            // No table has an empty name. The server answers once it has heard of all that there are.
+            // No table has an empty name. The server responds once it has caught up with all tables.
             let nothing = LookUp { table: "", sought: Sought::Nothing, key: b"" };
             if lookups.ask(LookupMode::Consistent, nothing, deadline).answer(deadline).await.is_err() {
                 return false;

@@ -17,9 +17,8 @@ use evenkeel_wire::message::MakeLedger;
 use std::sync::Arc;
 
 impl Client {
-    /// Makes several writes together or not at all, each of another item. With a `name`, the request has an effect once,
-    /// however often it is repeated within ten minutes, and other actions under its token are rejected. That costs one
-    /// more write and one more round trip.
+    /// Writes distinct items atomically. With a `name`, the request is idempotent for ten minutes, and different
+    /// actions with the same token are rejected. That costs one more write and round trip.
     ///
     /// # Errors
     /// See [`Error`]; after [`Error::OutcomeUnknown`] all may be written or nothing.
@@ -37,7 +36,7 @@ impl Client {
         done
     }
 
-    /// Reads several items as of one moment, by their tables and encoded keys.
+    /// Reads a consistent snapshot of several items, by table and encoded key.
     ///
     /// # Errors
     /// See [`Error`]; nothing was changed.
@@ -52,7 +51,7 @@ impl Client {
     }
 }
 
-/// The error if other transactions are in the way for too long.
+/// The error for persistent transaction conflicts.
 pub(crate) fn in_conflict() -> Error {
     Error::Conflict { message: "other transactions are in progress on the items".to_owned() }
 }
@@ -92,7 +91,7 @@ impl TransactionHost for Host {
                 }
             }
             if !backoff.wait(self.caller(), options.deadline).await {
-                // Not that a table is in use: the application's tables are ready.
+                // Not a table-in-use error: the application's tables are ready.
                 let message = "the transaction ledger is still being created".to_owned();
                 return Err(Error::Unavailable { message });
             }

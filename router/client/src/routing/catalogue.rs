@@ -1,5 +1,4 @@
-//! The way to the catalogue. Nodes say who holds partition 0 when they greet, and its members when they send a request on, so
-//! nothing else has to be known for it.
+//! The route to the catalogue (partition 0). It needs no look-up: handshakes and redirects list the replicas.
 
 use crate::api::page::Part;
 use crate::client::Inner;
@@ -46,16 +45,16 @@ pub(crate) struct Leader {
     pub(crate) version: Option<u16>,
 }
 
-/// Who holds the catalogue, as far as the client knows.
+/// The known catalogue replicas.
 #[derive(Default)]
 pub(crate) struct Holders {
     route: ArcSwapOption<Route>,
-    /// Held by whoever looks for the cluster, so that all who have lost it look once.
+    /// Held during discovery, so that concurrent callers share one attempt.
     looking: Mutex<()>,
 }
 
 impl Holders {
-    /// The way to them, if the cluster was ever found.
+    /// The route, once the cluster has been discovered.
     pub(crate) fn route(&self) -> Option<Arc<Route>> {
         self.route.load_full()
     }
@@ -75,11 +74,11 @@ impl Holders {
         route
     }
 
-    /// Takes note of who leads, after a request that was sent by this route and aimed like this.
+    /// Records the leader reached through this route and hint.
     pub(crate) fn lead(&self, route: &Route, leader: &Target, hint: &Hint) {
         route.replicas.prefer(leader);
         if route.replicas.first().place != leader.place {
-            // The members have changed since somebody named them.
+            // The membership has changed.
             let others = hint.members.iter().filter(|member| member.place != leader.place);
             self.keep(Replicas::new([leader].into_iter().chain(others).cloned().collect()));
         }
@@ -87,8 +86,8 @@ impl Holders {
 }
 
 impl Inner {
-    /// The way to the catalogue. If it is `lost`, because nobody answers there, the cluster is looked for, unless
-    /// somebody else has found it since.
+    /// The route to the catalogue. If the `lost` route is unreachable, rediscovers the cluster, unless another task
+    /// already has.
     pub(crate) async fn catalogue(&self, lost: Option<&Arc<Route>>) -> Result<Arc<Route>, Error> {
         let known = || self.holders.route().filter(|known| lost.is_none_or(|lost| !Arc::ptr_eq(known, lost)));
         if let Some(known) = known() {
@@ -101,7 +100,7 @@ impl Inner {
         }
     }
 
-    /// One request to the leader of the catalogue; repeated while nobody leads.
+    /// Sends a request to the catalogue's leader, retrying while there is none.
     pub(crate) async fn ask_catalogue<M: Message>(
         &self,
         lane: LaneChoice,
@@ -145,8 +144,8 @@ impl Inner {
         }
     }
 
-    /// Reads the rows whose keys begin like this, page by page; `take` gets the key and the stored item of each. Yields the
-    /// least slot as of which a page was read.
+    /// Reads the rows with this key prefix page by page, passing each key and item to `take`. Returns the lowest slot
+    /// at which a page was read.
     ///
     /// # Errors
     /// Those of [`ask_catalogue`](Inner::ask_catalogue).
@@ -186,8 +185,7 @@ impl Inner {
         }
     }
 
-    /// As [`read_pages`](Inner::read_pages), for rows of one kind; yields the least slot with them. Rows that cannot be read
-    /// are left out.
+    /// Like [`read_pages`](Inner::read_pages), but returns decoded rows with the slot. Skips undecodable rows.
     pub(crate) async fn read_rows<T>(
         &self,
         prefix: Vec<u8>,
@@ -208,7 +206,7 @@ impl Inner {
         Ok((rows, applied))
     }
 
-    /// Finds out who leads the catalogue, by a read that only the leader answers.
+    /// Finds the catalogue's leader with a consistent read.
     ///
     /// # Errors
     /// Those of [`ask_catalogue`](Inner::ask_catalogue).

@@ -1,8 +1,8 @@
-//! Questions for every partition of a table.
+//! Fan-out of a request to every partition of a table.
 //!
-//! Nobody has to list the partitions, which only the catalogue could. Each answer says which keys its partition owns, and what
-//! is left on either side of them is asked for in its middle. Keys begin with a hash, so a thousand partitions are found in
-//! some ten rounds, with one question for each.
+//! It needs no partition list, which only the catalogue could supply. Each response gives its partition's key range,
+//! and the remaining ranges on either side are bisected. Keys start with a hash, so a thousand partitions take about
+//! ten rounds and one request each.
 
 use crate::api::attributes::Bounds;
 use crate::limits::PARTITIONS_ASKED_MAX;
@@ -10,11 +10,11 @@ use evenkeel_caller::Error;
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 
-/// Asks each partition of a table once, a limited number at the same time. `ask` asks the one that owns a key, and yields all
-/// keys that it owns with its answer. The answers come in the order of keys.
+/// Queries each partition of a table once, with bounded concurrency. `ask` queries the owner of a key and returns its
+/// range and result. Results are in key order.
 ///
 /// # Errors
-/// The first one that comes; what is under way is then dropped.
+/// The first error; in-flight requests are then dropped.
 pub(crate) async fn ask_each<T, F>(ask: impl Fn(Vec<u8>) -> F) -> Result<Vec<T>, Error>
 where
     T: Send + 'static,
@@ -48,7 +48,7 @@ where
 fn middle(lower: &[u8], upper: Option<&[u8]>) -> Vec<u8> {
     let common =
         upper.map_or(0, |upper| lower.iter().zip(upper).take_while(|(one, other)| one == other).count());
-    // The eight bytes behind what both have in common.
+    // The eight bytes after the common prefix.
     let number = |key: &[u8]| {
         let mut bytes = [0; 8];
         bytes.iter_mut().zip(&key[common..]).for_each(|(to, from)| *to = *from);
@@ -72,8 +72,8 @@ mod tests {
     use tokio::task::yield_now;
     use tokio::time::timeout;
 
-    /// Each round finds twice as many as the one before. In the last one are those with even places, more than may be asked
-    /// at the same time.
+    /// Each round finds twice as many partitions. The last has those with even indexes, which exceed the concurrency
+    /// limit.
     const PARTITIONS: usize = 4 * PARTITIONS_ASKED_MAX - 1;
 
     #[tokio::test]
@@ -87,7 +87,7 @@ mod tests {
             async move {
                 if place.is_multiple_of(2) {
                     waiting.fetch_add(1, Ordering::Relaxed);
-                    // It is closed when all may go on.
+                    // Closing the semaphore releases all waiters.
                     drop(gate.acquire().await);
                 }
                 Ok((owned, place))

@@ -1,8 +1,7 @@
-//! What all partitions of a table have said to a question, for others who ask the same.
+//! Caches and coalesces fan-outs to all partitions of a table.
 //!
-//! Such a question costs a message for each partition, though its answer may be small. Programs ask it again and again, and
-//! many at once when they start. So a client has one question about a table under way at a time: whoever comes meanwhile
-//! waits for the next one, whose answer is for all of them.
+//! A fan-out costs one message per partition, even for a small result, and applications repeat it often, especially at
+//! startup. So a client runs one at a time per table; callers that arrive meanwhile share the next one.
 
 use crate::limits::TABLES_HEARD_MAX;
 use evenkeel_caller::{Error, lock};
@@ -12,10 +11,10 @@ use std::sync::{Arc, Mutex};
 use tokio::sync;
 use tokio::time::{Instant, timeout_at};
 
-/// What the partitions of a table have said last, and when the first of them was asked. Whoever asks them holds the lock.
+/// A table's latest fan-out result and its start time. The lock is held during a fan-out.
 type Last<T> = sync::Mutex<Option<(Instant, Arc<[T]>)>>;
 
-/// The answers to one question, by table.
+/// The results of one kind of fan-out, by table.
 pub(crate) struct Heard<T>(Mutex<HashMap<TableId, Arc<Last<T>>>>);
 
 impl<T> Default for Heard<T> {
@@ -25,11 +24,11 @@ impl<T> Default for Heard<T> {
 }
 
 impl<T> Heard<T> {
-    /// What all partitions of a table say. `ask` asks them, unless somebody has begun to do so since this was called, or what
-    /// they have said at an earlier moment `suffices`.
+    /// Returns the results from all partitions. Runs `ask`, unless another fan-out started after this call or the
+    /// cached result `suffices`.
     ///
     /// # Errors
-    /// Those of `ask`; [`Error::Expired`] if others ask until the deadline.
+    /// Those of `ask`; [`Error::Expired`] if the deadline passes while waiting for other callers.
     pub(crate) async fn get(
         &self,
         table: TableId,
@@ -71,7 +70,7 @@ mod tests {
 
     const TABLE: TableId = TableId(5);
 
-    /// What partitions say that are asked for the first time, the second time, and so on.
+    /// Fake partitions with a different result for each fan-out.
     #[derive(Default)]
     struct Partitions {
         heard: Heard<usize>,

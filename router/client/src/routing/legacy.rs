@@ -1,6 +1,5 @@
-//! Look-ups in clusters whose programs are of the version before metadata servers. The catalogue itself is read, and only by
-//! requests that do not know the way: it could not bear more. Programs that follow the users of such a cluster read all of
-//! them when something in the catalogue has changed.
+//! Look-ups in clusters that predate metadata servers. They read the catalogue directly, and only on cache misses, to
+//! limit its load. The user cache is reloaded completely on every catalogue change.
 
 use crate::client::Inner;
 use crate::limits::{CATALOGUE_READ_TIMEOUT, WATCH_TIMEOUT};
@@ -17,7 +16,7 @@ use evenkeel_wire::{decode, encode, frame};
 use tokio::time::Instant;
 
 impl Inner {
-    /// Reads what a metadata server would know of this table, and answers as it would.
+    /// Emulates a metadata server's look-up by reading the catalogue.
     pub(crate) async fn look_up_formerly(
         &self,
         table: &str,
@@ -54,8 +53,8 @@ impl Inner {
         Ok(lock(&self.lookups.cache).take(&[table], answer).pop().unwrap_or_default())
     }
 
-    /// What a core that keeps a map would say of the users to somebody who knows them as of this slot. With `waits` the
-    /// answer comes when the catalogue has changed, or after a while.
+    /// Emulates a metadata server's user comparison, for a cache at this slot. With `waits`, long-polls for a catalogue
+    /// change.
     pub(crate) async fn compare_users_formerly(
         &self,
         waits: bool,

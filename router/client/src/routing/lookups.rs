@@ -1,12 +1,11 @@
-//! Look-ups: each request for items asks a metadata server once where its partition is, whether the client knows the way or
-//! not.
+//! Route look-ups. Every item request sends one to a metadata server, even on a cache hit.
 //!
-//! All that ask a server before the endpoint's next turn go in one message. Who knows the way does not wait for the answer, which
-//! refreshes the cache all the same. So servers have the same to do whatever the caches hold.
+//! Look-ups to one server are batched until the endpoint's next turn. A request with a cached route does not wait, but
+//! the response still refreshes the cache. Server load is therefore independent of cache hit rates.
 //!
-//! If the core to which a request goes is a server, the look-up that leaves with the request goes there too. Then both travel
-//! in one datagram, as do the answers, and the client is woken once. If the request is a write, or that core is no server, the
-//! look-up says that nobody waits. Then the server lets the answer travel with a later one.
+//! If a request's shard is a metadata server, its look-up goes there too: both share a datagram, as do the responses,
+//! and the client wakes once. For a write, or if that shard is not a server, the look-up is marked non-urgent, and the
+//! server piggybacks the response on a later one.
 
 use crate::limits::{LOOK_UPS_AT_ONCE_MAX, LOOK_UPS_WAITING_MAX};
 use crate::routing::metadata_servers::Servers;
@@ -25,57 +24,57 @@ use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// What was learnt from look-ups, and those that are under way.
+/// Cached look-up results and in-flight look-ups.
 pub(crate) struct Lookups {
     pub(crate) cache: Mutex<RouteCache>,
     pub(crate) servers: Servers,
     links: Arc<Links>,
     counters: Arc<Counters>,
-    /// The messages that have not left yet, and their questions so far.
+    /// Unsent batches and their queries.
     gathering: Mutex<Vec<(Arc<Batch>, Questions)>>,
-    /// How many questions wait for answers.
+    /// The number of pending queries.
     waiting: AtomicUsize,
 }
 
-/// The questions of one message.
+/// The queries of one batch.
 struct Questions {
     each: Vec<Question>,
-    /// The names of all their tables, one after the other.
+    /// Their table names, concatenated.
     tables: String,
     /// All their keys.
     keys: Vec<u8>,
-    /// Whether the answer is wanted at once: somebody waits for it, or it comes together with that of a read.
+    /// Whether to respond immediately: a caller is waiting, or the response accompanies a read's.
     is_urgent: bool,
-    /// When the most patient of those who ask has no time left.
+    /// The latest deadline of any query.
     deadline: Instant,
 }
 
-/// The rest of a question, and where its name and its key end.
+/// A query's other fields, and the end offsets of its name and key.
 struct Question {
     sought: Sought,
     table_end: usize,
     key_end: usize,
 }
 
-/// One message to a server, and what has become of it.
+/// One look-up message and its result.
 struct Batch {
     lookups: Arc<Lookups>,
-    /// The server that is asked, if any is known.
+    /// The destination server, if any is known.
     server: Option<Arc<Link>>,
     is_sure: bool,
-    /// From when on no more are added.
+    /// Set when the batch is closed to new queries.
     questions: OnceLock<Questions>,
     answers: OnceLock<Result<Vec<Answered>, Failure>>,
     are_there: Notify,
 }
 
-/// A question that was asked.
+/// A handle to a submitted query.
 pub(crate) struct Asked {
     batch: Arc<Batch>,
     place: usize,
 }
 
-/// A failure after which another server should be asked.
+/// A failure to retry on another server.
 fn unanswered(reason: impl Display) -> Failure {
     Failure { outcome: Outcome::ConnectionLost { sent: false }, message: reason.to_string() }
 }
@@ -92,8 +91,7 @@ impl Lookups {
         }
     }
 
-    /// Asks a metadata server, together with all others who ask it before the message leaves. Nobody has to wait for the
-    /// answer: it refreshes the cache by itself.
+    /// Adds a query to a server's next batch. The response refreshes the cache even if it is not awaited.
     pub(crate) fn ask(
         self: &Arc<Self>,
         mode: LookupMode<&Arc<Link>>,
@@ -135,7 +133,7 @@ impl Lookups {
         Arc::new(Batch { lookups: self.clone(), server, is_sure, questions, answers, are_there })
     }
 
-    /// A question that is not sent.
+    /// A query that fails without being sent.
     fn refused(self: &Arc<Self>) -> Asked {
         let message = format!("{LOOK_UPS_WAITING_MAX} metadata lookups are already pending");
         let batch = self.batch(None, false);
@@ -143,7 +141,7 @@ impl Lookups {
         Asked { batch, place: 0 }
     }
 
-    /// Has a message leave with the next turn of the endpoint, or as soon as there is a connection.
+    /// Sends a batch on the endpoint's next turn, or once connected.
     fn send(&self, batch: Arc<Batch>) {
         let Some(server) = &batch.server else {
             self.servers.want();
@@ -154,7 +152,7 @@ impl Lookups {
         }
         let server = server.clone();
         self.links.spawn(async move {
-            // Who asks from now on has a whole wait for the connection, too.
+            // Close the batch, so that later queries get a full connect timeout.
             batch.questions();
             match connected(&server).await {
                 Ok(connection) => connection.run(batch),
@@ -163,10 +161,10 @@ impl Lookups {
         });
     }
 
-    /// Takes an answer into the cache.
+    /// Applies a response to the cache.
     fn read(&self, frame: &Frame, asked: &Questions) -> Result<Vec<Answered>, Failure> {
         if let Some((_, message)) = refusal(frame) {
-            // It does not know all tables yet, or is no metadata server any more. Others are.
+            // The server is still loading, or no longer serves metadata. Try another.
             return Err(unanswered(message));
         }
         let answer = decode::<LookedUp>(frame).map_err(unanswered)?;
@@ -188,12 +186,12 @@ fn late() -> Failure {
 }
 
 impl Batch {
-    /// Whether questions for this server, to be answered as surely, belong to it.
+    /// Whether this batch is for this server and consistency.
     fn is_for(&self, server: Option<&Arc<Link>>, is_sure: bool) -> bool {
         self.is_sure == is_sure && self.server.as_ref().map(Arc::as_ptr) == server.map(Arc::as_ptr)
     }
 
-    /// Its questions. From now on others go into another message.
+    /// Closes the batch and returns its queries.
     fn questions(&self) -> &Questions {
         self.questions.get_or_init(|| {
             let mut gathering = lock(&self.lookups.gathering);
@@ -202,7 +200,7 @@ impl Batch {
         })
     }
 
-    /// The server is of no use.
+    /// Handles a server failure.
     fn fail(&self, failure: Failure) {
         if let Some(server) = &self.server {
             self.lookups.servers.leave(server);
@@ -240,7 +238,7 @@ impl Errand for Batch {
             Ok(Ok(answers)) => self.end(Ok(answers)),
             Ok(Err(failure)) => self.fail(failure),
             Err(Unanswered::Lost(lost)) => self.fail(unanswered(lost)),
-            // A server that is silent has its connection ended by others. Nothing is sent twice because of time.
+            // The liveness check closes connections to unresponsive servers. A timeout never causes a resend.
             Err(Unanswered::Late) => self.end(Err(late())),
         }
     }
@@ -251,12 +249,12 @@ impl Questions {
         Questions { each: Vec::new(), tables: String::new(), keys: Vec::new(), is_urgent: false, deadline }
     }
 
-    /// The time left that is told to the server.
+    /// The remaining time, as sent to the server.
     fn left_us(&self) -> u64 {
         if self.is_urgent { microseconds_until(self.deadline) } else { LOOK_UPS_UNAWAITED_US }
     }
 
-    /// Returns the question's place among all.
+    /// Adds a query and returns its index.
     fn add(&mut self, LookUp { table, sought, key }: LookUp<'_>, deadline: Instant) -> usize {
         self.tables.push_str(table);
         self.keys.extend_from_slice(key);
@@ -277,12 +275,12 @@ impl Questions {
 }
 
 impl Asked {
-    /// The server that was asked, if any was known.
+    /// The destination server, if any was known.
     pub(crate) fn server(&self) -> Option<&Arc<Link>> {
         self.batch.server.as_ref()
     }
 
-    /// The answer, or why there is none until the deadline.
+    /// Waits for the result until the deadline.
     pub(crate) async fn answer(&self, deadline: Instant) -> Result<Answered, Failure> {
         timeout_at(deadline, self.settled()).await.unwrap_or_else(|_| Err(late()))
     }

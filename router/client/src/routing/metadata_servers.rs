@@ -1,9 +1,9 @@
-//! The metadata servers of the cluster, and the one that this client asks.
+//! Metadata server discovery and selection.
 //!
-//! Each client has an order of its own for them (rendezvous hashing, Thaler and Ravishankar, 1998) and asks the first one
-//! that works. So clients are spread evenly, and so are those of a server that ends. They come back when it does.
+//! Each client ranks the servers by rendezvous hashing (Thaler and Ravishankar, 1998) and uses the first healthy one.
+//! This spreads clients evenly, including those of a failed server, which return when it recovers.
 //!
-//! A look-up that leaves with its request goes to the same core if that is a server, whichever one the client asks otherwise.
+//! A look-up sent with a request goes to the request's shard instead, if that is a metadata server.
 
 use crate::client::Inner;
 use crate::limits::{CONNECT_TIMEOUT, NODES_ASKED_MAX, SERVERS_ASKED_EVERY, SERVERS_PAUSE};
@@ -21,10 +21,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Where requests may look up.
+/// The known metadata servers.
 pub(crate) struct Servers {
     links: Arc<Links>,
-    /// Makes the order of this client.
+    /// The seed of this client's ranking.
     random: u64,
     known: ArcSwap<Known>,
     /// Whether the leader of the catalogue is of a version without metadata servers.
@@ -40,10 +40,10 @@ struct Known {
 }
 
 struct Server {
-    /// The core on which it runs; nothing if it is no node.
+    /// Its shard; `None` for a standalone server.
     place: Option<Place>,
     link: Arc<Link>,
-    /// Whether it did not answer, or refused. Others are asked until it can answer again.
+    /// Set after a timeout or rejection. The server is avoided until it recovers.
     is_left: AtomicBool,
 }
 
@@ -59,7 +59,7 @@ impl Server {
 }
 
 impl Known {
-    /// The first server of this kind that was not left, or else the first one that was.
+    /// The first matching healthy server, or else the first matching one.
     fn first(&self, wanted: impl Fn(&Server) -> bool) -> Option<&Server> {
         let mut all = self.servers.iter().filter(|server| wanted(server));
         all.clone().find(|server| !server.is_left()).or_else(|| all.next())
@@ -72,12 +72,12 @@ impl Servers {
         Servers { links, random, known, are_missing, wanted }
     }
 
-    /// Whether the cluster has none yet, because its programs are of an earlier version.
+    /// Whether the cluster's version predates metadata servers.
     pub(crate) fn are_missing(&self) -> bool {
         self.are_missing.load(Ordering::Relaxed)
     }
 
-    /// The way to the server that is to be asked.
+    /// The link to the server to use.
     pub(crate) fn pick(&self, mode: LookupMode<&Arc<Link>>) -> Option<Arc<Link>> {
         let known = self.known.load();
         let own = known.first(|_| true)?;
@@ -98,24 +98,24 @@ impl Servers {
         Some(server.link.clone())
     }
 
-    /// The server at the other end of this link does not answer, or refuses. Others are asked from now on.
+    /// Marks this link's server as failed, so that others are used.
     pub(crate) fn leave(&self, link: &Arc<Link>) {
         let known = self.known.load();
         let set = |server: &Server, is_left| server.is_left.store(is_left, Ordering::Relaxed);
         known.servers.iter().filter(|server| server.is_at(link)).for_each(|server| set(server, true));
         if known.servers.iter().all(Server::is_left) {
-            // None is better than another. They have their turns again, and maybe there are others.
+            // All have failed. Try them all again, and refresh the list.
             known.servers.iter().for_each(|server| set(server, false));
             self.want();
         }
     }
 
-    /// None of the known servers can be asked.
+    /// Requests an early refresh, because no known server is usable.
     pub(crate) fn want(&self) {
         self.wanted.notify_one();
     }
 
-    /// Takes note of all servers that there are.
+    /// Replaces the server list.
     fn take(&self, mut told: Vec<MetadataServer>) {
         told.sort_by_cached_key(|server| rank(self.random, server));
         let before = self.known.load();
@@ -142,7 +142,7 @@ impl Servers {
         self.links.link(&self.links.dialer().target(place).unwrap_or_else(unheard))
     }
 
-    /// Goes back to the servers that the client has left and that can answer.
+    /// Restores failed servers that have recovered.
     async fn go_back(&self) {
         let known = self.known.load_full();
         for server in &known.servers {
@@ -153,22 +153,22 @@ impl Servers {
     }
 }
 
-/// Where a server stands in the order of the client that has drawn this number.
+/// A server's rank for the client with this seed.
 fn rank(random: u64, server: &MetadataServer) -> u64 {
     let mut hasher = DefaultHasher::new();
     (random, server).hash(&mut hasher);
     hasher.finish()
 }
 
-/// What a core, or a server of its own, says of metadata servers and of itself.
+/// Fetches the state and server list of a shard or standalone server.
 async fn state_of(link: &Arc<Link>) -> Option<MetadataState> {
     let frame = ask_once(link, &AskMetadata {}, Kind::MetadataState).await.ok()?;
     decode::<MetadataState>(&frame).ok().map(MetadataState::from)
 }
 
 impl Inner {
-    /// Asks a node where metadata servers are: one that holds the catalogue if possible, the leader first. `version` is
-    /// what the leader speaks, if it has said so.
+    /// Fetches the server list, preferably from the catalogue's leader or replicas. `version` is the leader's protocol
+    /// version, if known.
     pub(crate) async fn find_servers(&self, version: Option<u16>) {
         let servers = &self.lookups.servers;
         if let Some(version) = version {
@@ -194,13 +194,13 @@ impl Inner {
     }
 }
 
-/// Asks where metadata servers are at a constant rate, and a little sooner if none answers. Ends with the client.
+/// Refreshes the server list periodically, and sooner if no server responds. Stops with the client.
 pub(crate) async fn run_finder(inner: Arc<Inner>) {
     loop {
         sleep(SERVERS_PAUSE).await;
-        // If nobody wants it sooner, its time has come.
+        // A timeout means that the regular refresh is due.
         let _ = timeout(SERVERS_ASKED_EVERY - SERVERS_PAUSE, inner.lookups.servers.wanted.notified()).await;
-        // The programs of a cluster may be replaced, or put back, at any time.
+        // The cluster may be upgraded or rolled back at any time.
         let leader = inner.find_leader(Instant::now() + CONNECT_TIMEOUT).await;
         inner.find_servers(leader.ok().and_then(|leader| leader.version)).await;
     }
@@ -210,7 +210,7 @@ pub(crate) async fn run_finder(inner: Arc<Inner>) {
 mod tests {
     use super::*;
 
-    /// How many of a thousand clients ask each of these servers first.
+    /// How many of a thousand clients prefer each server.
     fn clients(servers: &[MetadataServer]) -> Vec<usize> {
         let mut clients = vec![0; servers.len()];
         for random in 0..1000 {

@@ -1,7 +1,7 @@
-//! Seeds that name a router instead of a node: its admin endpoint tells where nodes are.
+//! Router seeds: node discovery through a router's admin endpoint.
 //!
-//! Callers of the API must not learn that. So only the admin endpoint tells it, which asks strangers for the name and the
-//! pass of a user. Both travel as plain text, as they do when metrics are read.
+//! API callers must not learn node addresses, so only the admin endpoint lists them, and it requires a user name and
+//! password from remote callers. Both are sent in plain text, as for metrics.
 
 use crate::limits::{CONNECT_TIMEOUT, ROUTER_ANSWER_BYTES_MAX};
 use base64::Engine as _;
@@ -12,10 +12,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// What a seed looks like, for those whose seed does not.
+/// The expected seed format, for error messages.
 const FORM: &str =
     "a seed must be HOST:PORT of a node, or http://NAME:PASSWORD@HOST:PORT of a router's admin endpoint";
-/// How much is shown of what a router says instead of an answer.
+/// Maximum characters quoted from a router's error response.
 const SHOWN_CHARACTERS_MAX: usize = 200;
 
 /// The part of `/status` that matters here.
@@ -24,14 +24,14 @@ struct Status {
     seeds: Vec<String>,
 }
 
-/// A router, as a seed names it.
+/// A parsed router seed.
 struct Router<'a> {
     address: &'a str,
-    /// Name and pass.
+    /// User name and password.
     credentials: Option<&'a str>,
 }
 
-/// The addresses of nodes for which a seed stands: itself, or what the router says that it names.
+/// Resolves a seed to node addresses: the seed itself, or those listed by its router.
 pub(crate) async fn nodes(seed: &str) -> Result<Vec<String>, SeedFailure> {
     let Some((scheme, rest)) = seed.split_once("://") else { return Ok(vec![seed.to_owned()]) };
     let (credentials, address) = match rest.rsplit_once('@') {
@@ -44,7 +44,7 @@ pub(crate) async fn nodes(seed: &str) -> Result<Vec<String>, SeedFailure> {
         "http" => timeout(CONNECT_TIMEOUT, router.ask()).await.unwrap_or_else(late),
         _ => Err(FORM.to_owned()),
     };
-    // The pass must not get into logs.
+    // Keep the password out of logs.
     told.map_err(|reason| SeedFailure { address: format!("{scheme}://{}", router.address), reason })
 }
 
@@ -55,7 +55,7 @@ impl Router<'_> {
         }
         let unreachable = |error| format!("the router cannot be reached: {error}");
         let mut stream = TcpStream::connect(self.address).await.map_err(unreachable)?;
-        // Answers to HTTP/1.0 are never cut into chunks, and end with the connection.
+        // HTTP/1.0 responses are never chunked, and end when the connection closes.
         let mut question = format!("GET /status HTTP/1.0\r\nHost: {}\r\n", self.address);
         if let Some(credentials) = self.credentials {
             question += &format!("Authorization: Basic {}\r\n", BASE64.encode(credentials));
@@ -64,14 +64,14 @@ impl Router<'_> {
         let broken = |error| format!("the connection to the router broke: {error}");
         stream.write_all(question.as_bytes()).await.map_err(broken)?;
         let mut answer = Vec::new();
-        // One byte more shows that there are too many.
+        // Read one extra byte to detect an oversized response.
         let most = ROUTER_ANSWER_BYTES_MAX as u64 + 1;
         stream.take(most).read_to_end(&mut answer).await.map_err(broken)?;
         read(&answer)
     }
 }
 
-/// The seeds in an answer.
+/// Parses the seeds in a response.
 fn read(answer: &[u8]) -> Result<Vec<String>, String> {
     if answer.len() > ROUTER_ANSWER_BYTES_MAX {
         return Err(format!("its response exceeds {ROUTER_ANSWER_BYTES_MAX} bytes; is this a router?"));
@@ -90,12 +90,12 @@ fn read(answer: &[u8]) -> Result<Vec<String>, String> {
     }
     let silent = "its response lists no nodes; is this the admin endpoint of a router of this version?";
     let Status { mut seeds } = serde_json::from_slice(body).map_err(|_| silent.to_owned())?;
-    // Routers that send clients to one another would never end.
+    // Prevent loops between routers.
     seeds.retain(|seed| !seed.contains("://"));
     if seeds.is_empty() { Err(silent.to_owned()) } else { Ok(seeds) }
 }
 
-/// The first line of a text from outside, without what a terminal would obey.
+/// The first line of untrusted text, without control characters.
 fn shown(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     let line = text.lines().next().unwrap_or_default();
@@ -109,7 +109,7 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio::task::JoinHandle;
 
-    /// A server that gives one answer; yields what it was asked.
+    /// A server that sends one response and returns the request it received.
     async fn answering(answer: String) -> (SocketAddr, JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -119,7 +119,7 @@ mod tests {
             while !question.ends_with(b"\r\n\r\n") {
                 assert!(stream.read_buf(&mut question).await.unwrap() > 0, "the question has an end");
             }
-            // Whoever has read enough goes away.
+            // The client may disconnect early.
             let _ = stream.write_all(answer.as_bytes()).await;
             String::from_utf8(question).unwrap()
         });

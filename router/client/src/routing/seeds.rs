@@ -1,4 +1,4 @@
-//! Finding the cluster: any node that answers tells where all nodes and the catalogue are.
+//! Cluster discovery: any reachable node lists all nodes and the catalogue's replicas.
 
 use crate::client::Inner;
 use crate::limits::CONNECT_HEAD_START;
@@ -9,8 +9,8 @@ use evenkeel_model::ShardId;
 use evenkeel_wire::message::NodeAddress;
 
 impl Inner {
-    /// Asks the seeds, then the nodes known from before, until one answers; returns where the catalogue is. Nobody waits for
-    /// one that is silent before the next one is asked.
+    /// Tries the seeds, then previously known nodes, and returns the catalogue's replicas. An unresponsive node does
+    /// not block the next attempt.
     pub(crate) async fn locate(&self, known: &[NodeAddress]) -> Result<Replicas, Error> {
         let known = known.iter().filter_map(|node| Target::of(node, ShardId(0)));
         let known = known.map(|target| target.address.to_string());
@@ -20,7 +20,7 @@ impl Inner {
         found.map_err(|failures| Error::Seeds { seeds: failures.into_iter().flatten().collect() })
     }
 
-    /// Asks the nodes for which a seed stands.
+    /// Tries the nodes that a seed resolves to.
     async fn ask_seed(&self, seed: String) -> Result<Replicas, Vec<SeedFailure>> {
         let nodes = router_seed::nodes(&seed).await.map_err(|failure| vec![failure])?;
         let asked = nodes.into_iter().map(|address| self.ask_node(address)).collect();
@@ -34,7 +34,7 @@ impl Inner {
         }
     }
 
-    /// Where the catalogue is, as the node at this address says when it greets.
+    /// The catalogue's replicas, from this node's handshake.
     async fn greeted(&self, address: &str) -> Result<Replicas, String> {
         let connection = self.links.dialer().dial(address).await.map_err(|failure| failure.to_string())?;
         let greeting = connection.greeting().clone();

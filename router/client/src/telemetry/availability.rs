@@ -1,7 +1,7 @@
-//! What became of an application's operations, for the cluster to keep. Only a client whose configuration names its
-//! application counts them.
+//! Counts an application's operation outcomes and reports them to the cluster. Enabled only if the configuration names
+//! the application.
 //!
-//! An operation includes its retries, so whatever failed is lost to the application, too.
+//! An operation includes its retries, so every failure is visible to the application.
 
 use crate::admin::availability::{AGAIN_AFTER, LOOK_EVERY, now_s};
 use crate::client::{Client, Inner, random};
@@ -17,14 +17,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Tables that are counted by name.
+/// Maximum tables counted individually.
 const TABLES_MAX: usize = 1000;
-/// How long a client that ends may take to tell what is left.
+/// Timeout of the final report at shutdown.
 const LAST_WORD: Duration = Duration::from_secs(1);
 
 type Tables = HashMap<TableId, Arc<TableFelt>>;
 
-/// What became of a client's operations, as far as the cluster was not told.
+/// A client's unreported operation outcomes.
 pub(crate) struct Felt {
     teller: Teller,
     tables: ArcSwap<Tables>,
@@ -33,7 +33,7 @@ pub(crate) struct Felt {
     windows: Mutex<Windows>,
 }
 
-/// Numbers of one table: those done, failed and throttled, of reads and of writes.
+/// One table's completed, failed and throttled reads and writes.
 #[derive(Default)]
 struct TableFelt {
     name: Option<String>,
@@ -41,7 +41,7 @@ struct TableFelt {
 }
 
 impl TableFelt {
-    /// Takes the numbers, if there are any.
+    /// Takes and resets the counts, if any.
     fn take(&self) -> Option<[Tally; 2]> {
         let became = self.counts.each_ref().map(|way| {
             let [done, failed, throttled] = way.each_ref().map(|count| count.swap(0, Ordering::Relaxed));
@@ -52,7 +52,7 @@ impl TableFelt {
 }
 
 impl Felt {
-    /// Nothing yet; nothing at all if the configuration names no application.
+    /// Creates empty counters; `None` if the configuration names no application.
     pub(crate) fn new(config: &ClientConfig) -> Option<Felt> {
         let teller = Teller {
             kind: TellerKind::Client,
@@ -83,23 +83,23 @@ impl Felt {
     }
 
     fn begin(&self, table: &TableRow) -> Arc<TableFelt> {
-        // What is read of an index counts for its table.
+        // Index reads count towards the base table.
         let name = table.name.split(':').next().map(str::to_owned);
         let fresh = Arc::new(TableFelt { name, ..TableFelt::default() });
         let mut begun = fresh.clone();
         self.tables.rcu(|tables| {
             let mut tables = Tables::clone(tables);
-            // Another operation may have begun it in the meantime.
+            // Another operation may have inserted it meanwhile.
             begun = tables.entry(table.id).or_insert_with(|| fresh.clone()).clone();
             tables
         });
         begun
     }
 
-    /// Moves what was counted to the window of this moment, in seconds since 1970.
+    /// Moves the counts into the window containing this Unix time.
     fn gather(&self, now_s: u64) {
         let tables = self.tables.load();
-        // Its own tables would have an idle client tell of its telling for ever.
+        // Skip internal tables, or an idle client would report its own reports forever.
         let told = |of: &&TableFelt| !of.name.as_deref().is_some_and(is_own);
         for of in tables.values().map(|of| &**of).chain([&self.others]).filter(told) {
             if let Some(became) = of.take() {
@@ -110,14 +110,14 @@ impl Felt {
 }
 
 impl Inner {
-    /// Counts what became of an operation on items, if the cluster is told of it. The catalogue does not count.
+    /// Counts an item operation's outcome, if reporting is enabled. Catalogue operations are excluded.
     pub(crate) fn count<T>(&self, table: &TableRow, way: usize, result: &Result<T, Error>) {
         if let Some(felt) = self.felt.as_ref().filter(|_| table.id != TableId::CATALOGUE) {
             felt.count(table, way, result.as_ref().err());
         }
     }
 
-    /// The same for an operation on several items, once for each of their tables.
+    /// Counts a multi-item operation once per table.
     pub(crate) fn count_each<'t, T>(
         &self,
         tables: impl Iterator<Item = &'t TableRow>,
@@ -132,17 +132,17 @@ impl Inner {
 }
 
 impl Client {
-    /// Tells the cluster, for a short while, what it does not know yet of this client's operations.
+    /// Reports the remaining counts, with a short timeout.
     pub(crate) async fn tell_the_rest(&self) {
         if let Some(felt) = &self.inner().felt {
             felt.gather(now_s());
-            // Whoever ends waits for nothing more.
+            // Best effort during shutdown.
             let _ = timeout(LAST_WORD, self.tell_ended(&felt.windows, &felt.teller, u64::MAX)).await;
         }
     }
 }
 
-/// Tells the cluster of each window that is over, as long as the client can be found.
+/// Reports each ended window, until the client is dropped.
 pub(crate) async fn run_teller(find: impl Fn() -> Option<Client>) {
     let mut tell_at = Instant::now();
     loop {

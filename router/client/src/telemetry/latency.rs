@@ -1,4 +1,4 @@
-//! How long operations take: a histogram for each kind of them.
+//! Latency histograms by operation.
 
 use evenkeel_caller::lock;
 use evenkeel_model::TableId;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// Significant digits of latencies.
 const DIGITS: u8 = 3;
 
-/// The kinds of operations, by their places in [`NAMES`].
+/// The operation kinds, as indexes into [`NAMES`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     Get,
@@ -23,30 +23,30 @@ pub(crate) enum Operation {
 
 const NAMES: [&str; 7] = ["get", "put", "update", "delete", "range", "transact", "together"];
 
-/// How long the operations of one kind have taken, each from its call to its result, retries included.
+/// End-to-end latencies of one kind of operation, including retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OperationLatencies {
-    /// `get`, `put`, `update`, `delete` or `range`. Queries and scans consist of ranges, one a page. Transactions are
-    /// `transact`, and items that are read as of one moment `together`.
+    /// `get`, `put`, `update`, `delete`, `range` (one page of a query or scan), `transact`, or `together` (a
+    /// transactional read).
     pub operation: &'static str,
-    /// How many there were, failed ones included.
+    /// The number of operations, including failures.
     pub count: u64,
-    /// What they took on average.
+    /// The mean.
     pub mean: Duration,
-    /// What half of them took at most.
+    /// The median.
     pub p50: Duration,
-    /// What 99 % of them took at most.
+    /// The 99th percentile.
     pub p99: Duration,
-    /// What 99.9 % of them took at most.
+    /// The 99.9th percentile.
     pub p999: Duration,
-    /// What the longest took.
+    /// The maximum.
     pub max: Duration,
 }
 
 /// The latencies of a client's operations, in microseconds.
 pub(crate) struct Timing([Mutex<Histogram<u64>>; NAMES.len()]);
 
-/// An operation that is timed. Only those that end count, not those whose futures are dropped.
+/// A timer for one operation. Cancelled operations are not recorded.
 pub(crate) struct Timed<'a> {
     latencies_us: Option<&'a Mutex<Histogram<u64>>>,
     began: Instant,
@@ -58,13 +58,13 @@ impl Timing {
         Timing(NAMES.map(empty))
     }
 
-    /// An operation on a table begins. Those on the catalogue are the client's own and do not count.
+    /// Starts timing an operation. Catalogue operations are internal and not recorded.
     pub(crate) fn begin(&self, operation: Operation, table: TableId) -> Timed<'_> {
         let latencies_us = (table != TableId::CATALOGUE).then_some(&self.0[operation as usize]);
         Timed { latencies_us, began: Instant::now() }
     }
 
-    /// The latencies of each kind of operation that there was.
+    /// The latencies of each kind of operation that has run.
     pub(crate) fn latencies(&self) -> Vec<OperationLatencies> {
         let named = NAMES.into_iter().zip(&self.0);
         named.filter_map(|(operation, latencies)| summary(operation, &lock(latencies))).collect()
@@ -72,13 +72,13 @@ impl Timing {
 }
 
 impl Timed<'_> {
-    /// The operation has ended just now.
+    /// Records the elapsed time.
     pub(crate) fn end(self) {
         let Some(latencies_us) = self.latencies_us else {
             return;
         };
         let took_us = u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX);
-        // It fails only if there is no memory for so long a time, which is no reason to fail the operation.
+        // Fails only if the histogram cannot grow to this value, which must not fail the operation.
         let _ = lock(latencies_us).record(took_us);
     }
 }

@@ -1,4 +1,4 @@
-//! Requests that are followed on their way through the cluster, and what the nodes have kept of them.
+//! Request tracing, and retrieval of traces from nodes.
 
 use crate::client::Client;
 use evenkeel_caller::{Error, Failure, Outcome, Target, lock};
@@ -12,55 +12,55 @@ use std::sync::{Arc, Mutex};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use tokio::task::JoinSet;
 
-/// Most steps of this side that a node is given, because nodes keep no long parts.
+/// Maximum client-side steps sent to a node, since nodes limit the size of trace parts.
 const STEPS_MAX: usize = 64;
 
-/// What each node says, or why it says nothing.
+/// Each node's response or error.
 type Answers = Vec<(NodeId, Result<Frame, String>)>;
 
-/// A request that is followed. What happens to it on this side is noted here; the nodes that it reaches note the rest.
+/// The client-side trace of a request. Nodes record their own parts.
 #[derive(Debug)]
 pub struct Trace {
     pub(crate) id: String,
     began: Instant,
     began_us: u64,
     steps: Mutex<Vec<TraceStep>>,
-    /// The shard that was asked last.
+    /// The last shard contacted.
     asked: Mutex<Option<Target>>,
 }
 
-/// What nodes have kept of a request.
+/// A trace collected from the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundTrace {
-    /// The parts: the one where the request came from first, then by the clocks of the nodes.
+    /// The parts: the origin's first, then ordered by node clocks.
     pub parts: Vec<TracePart>,
-    /// Nodes that did not say what they have, and why.
+    /// Nodes that did not respond, with the errors.
     pub silent: Vec<(NodeId, String)>,
 }
 
 impl Trace {
-    /// A request that is known by this id and began at that instant.
+    /// Creates a trace with this request ID and start time.
     pub fn new(id: impl Into<String>, began: Instant) -> Trace {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let began_us = since_epoch.saturating_sub(began.elapsed()).as_micros() as u64;
         Trace { id: id.into(), began, began_us, steps: Mutex::default(), asked: Mutex::default() }
     }
 
-    /// Notes that something has happened just now.
+    /// Records a step at the current time.
     pub fn note(&self, what: impl Display) {
         let after_ns = u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX);
         lock(&self.steps).push(TraceStep { after_ns, what: what.to_string() });
     }
 }
 
-/// Notes that a shard is asked.
+/// Records an attempt on a shard.
 pub(crate) fn note_asked(trace: &Trace, target: &Target) {
     let Target { place, address, .. } = target;
     trace.note(format_args!("node {}, shard {} at {address} is asked", place.node, place.shard));
     *lock(&trace.asked) = Some(target.clone());
 }
 
-/// Notes what has come of that.
+/// Records the attempt's result.
 pub(crate) fn note_answer(trace: &Trace, answer: &Result<Frame, Failure>) {
     match answer {
         Ok(_) => trace.note("it has answered"),
@@ -81,17 +81,15 @@ fn shortened(mut steps: Vec<TraceStep>) -> Vec<TraceStep> {
 }
 
 impl Client {
-    /// A client of the same connections whose requests for items are followed. A request that becomes several, such as
-    /// a scan, leaves the parts of all of them.
+    /// A clone whose item requests are traced. A multi-request operation, such as a scan, records all its requests.
     pub fn traced(&self, trace: Arc<Trace>) -> Client {
         let mut followed = self.clone();
         followed.trace = Some(trace);
         followed
     }
 
-    /// Gives what was noted on this side to the node that was asked last. If that one does not answer, which may be why
-    /// the request is followed, one that holds the catalogue gets it. There [`Client::find_trace`] finds it. `place`
-    /// says what this side is.
+    /// Stores the client-side trace on the last node contacted, for [`Client::find_trace`]. Falls back to a catalogue
+    /// replica, since that node being down may be the reason for tracing. `place` labels this side.
     ///
     /// # Errors
     /// If no node takes it.
@@ -111,10 +109,10 @@ impl Client {
         Err(Error::Unavailable { message })
     }
 
-    /// Asks all nodes what they have kept of a request. Each keeps the newest ones in memory.
+    /// Collects a request's trace from all nodes. Each keeps its latest traces in memory.
     ///
     /// # Errors
-    /// [`Error::Internal`] for an answer that makes no sense. A node that does not answer is named in the result.
+    /// [`Error::Internal`] for an invalid response. Unreachable nodes are listed in the result.
     pub async fn find_trace(&self, id: &str) -> Result<FoundTrace, Error> {
         let mut found = FoundTrace::default();
         for (node, answer) in self.ask_nodes(FindTrace { id: id.to_owned() }, Kind::TraceParts).await? {
@@ -131,8 +129,8 @@ impl Client {
         Ok(found)
     }
 
-    /// The slowest of the requests that somebody has followed and that nodes still remember, at most so many. Nodes that
-    /// do not answer are left out, and so are those of an earlier version.
+    /// The `count` slowest traced requests that nodes still hold. Skips unreachable nodes and those of earlier
+    /// versions.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if no node answers.
@@ -153,13 +151,13 @@ impl Client {
             return Err(Error::Unavailable { message: silent.join("; ") });
         }
         found.sort_by(|one, other| (other.took_ns, &one.id).cmp(&(one.took_ns, &other.id)));
-        // Whoever has heard no answer has given its part to another node, too.
+        // A client that got no response also stored its part on another node.
         found.dedup();
         found.truncate(count as usize);
         Ok(found)
     }
 
-    /// Asks all nodes the same, side by side; without the catalogue, those that have been heard of.
+    /// Sends a request to all nodes concurrently; to the known nodes if the catalogue is unavailable.
     async fn ask_nodes<M: Message + Clone + Send + Sync + 'static>(
         &self,
         question: M,

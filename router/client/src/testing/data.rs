@@ -1,4 +1,4 @@
-//! What a cluster in memory holds: its catalogue, and the items of all tables.
+//! The in-memory cluster's catalogue and items.
 
 use super::transactions::Part;
 use evenkeel_metadata::Map;
@@ -14,37 +14,37 @@ use evenkeel_model::{
 use evenkeel_wire::message::{ArchivedWriteToken, NodeAddress, ShardState, Whereabouts, Word};
 use std::collections::BTreeMap;
 
-/// The id of every cluster in memory.
+/// The id of every in-memory cluster.
 pub const CLUSTER: ClusterId = ClusterId(77);
 
-/// The number of a partition is that of its table, times this, and its place.
+/// A partition's ID is its table's ID times this, plus its index.
 const PARTITIONS_OF_A_TABLE_MAX: u64 = 100;
 
-/// What a cluster holds.
+/// The cluster's state.
 #[derive(Default)]
 pub struct Data {
     /// All partitions; the catalogue is one of them.
     pub partitions: BTreeMap<PartitionId, Partition>,
     /// Where the nodes are.
     pub nodes: Vec<NodeAddress>,
-    /// The nodes where requests may look up.
+    /// The nodes that serve metadata.
     pub servers: Vec<NodeId>,
-    /// The protocol version in which nodes greet.
+    /// The protocol version in handshakes.
     pub version: u16,
-    /// What each node was asked.
+    /// Request counts by node.
     pub asked: BTreeMap<NodeId, Asked>,
-    /// Where the catalogue says that tables and partitions are.
+    /// The route map, according to the catalogue.
     pub(super) map: Map,
-    /// How many tables clients have made.
+    /// The number of tables created by clients.
     tables_made: u64,
 }
 
-/// How often a node was asked.
+/// A node's request counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Asked {
-    /// Where a table or a partition is.
+    /// Table and route look-ups.
     pub look_ups: u64,
-    /// For items.
+    /// Item requests.
     pub requests: u64,
 }
 
@@ -52,27 +52,27 @@ pub struct Asked {
 pub struct Partition {
     /// Where it is. The first replica leads.
     pub row: PartitionRow,
-    /// Counts its leaders.
+    /// The ballot round, incremented on leader changes.
     pub round: u64,
     /// Stored items by their encoded keys.
     pub items: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// Its table; nothing for the catalogue.
+    /// Its table; `None` for the catalogue.
     pub(super) table: Option<TableRow>,
-    /// What writes have done, by session and number, for those that are repeated.
+    /// Write results by session and sequence number, to deduplicate retries.
     done: BTreeMap<(u128, u64), Done>,
     /// Counts the writes of items.
     pub(super) written: Slot,
     /// The records of its table's stream.
     pub(super) records: Vec<(Turn, Vec<u8>)>,
-    /// The shards of the partitions that it has gone on from.
+    /// The stream shards of its ancestors.
     pub(super) ended: Vec<ShardState>,
-    /// What transactions have prepared, by their numbers.
+    /// Prepared transactions, by ID.
     pub(super) prepared: BTreeMap<u128, Part>,
-    /// Hashes of transactions that were carried out, by their names.
+    /// Hashes of committed transactions, by token.
     pub(super) names: BTreeMap<u128, u64>,
 }
 
-/// What the answer to a write contains.
+/// The content of a write response.
 #[derive(Clone)]
 pub(super) struct Done {
     pub(super) old: Option<Vec<u8>>,
@@ -169,7 +169,7 @@ impl Data {
         self.write_table(table);
     }
 
-    /// Splits a partition. The left half goes on with the records of the stream.
+    /// Splits a partition. The left child keeps the stream records.
     pub fn split(&mut self, id: PartitionId, split: &PlannedSplit) {
         let mut whole = self.partitions.remove(&id).expect("it is there");
         let [left, right] = whole.row.halves(split, whole.row.generation, &whole.row.replicas);
@@ -186,7 +186,7 @@ impl Data {
         self.partitions.insert(left.id, Partition { row: left, ended, ..whole });
     }
 
-    /// Writes a table's row, and tells its partitions.
+    /// Writes a table's row and updates its partitions.
     pub(super) fn write_table(&mut self, table: &TableRow) {
         self.write_row(table_key(&table.name), &table.to_attributes());
         let own = self.partitions.values_mut().filter(|partition| partition.row.table == table.id);
@@ -204,16 +204,16 @@ impl Data {
         self.remove_row(&table_key(&table.name));
     }
 
-    /// The identity of the next table that a client makes.
+    /// Allocates an ID for a table created by a client.
     pub(super) fn next_table(&mut self) -> TableId {
         self.tables_made += 1;
-        // The client's own tests give lower ones.
+        // The client's own tests use lower IDs.
         TableId(1000 + self.tables_made)
     }
 }
 
 impl Partition {
-    /// Where it is, in the words of its leader.
+    /// Its route, as its leader would report it.
     pub(super) fn whereabouts(&self) -> Whereabouts {
         let PartitionRow { table, id: partition, generation, .. } = self.row;
         let that_keep = |kind: MemberKind| -> Vec<Place> {
@@ -230,13 +230,13 @@ impl Partition {
         }
     }
 
-    /// What the write of this name has done, if it was made.
+    /// The result of the write with this token, if applied.
     pub(super) fn done(&self, token: &ArchivedWriteToken) -> Option<&Done> {
         let name = (u128::from(token.session), u64::from(token.sequence));
         self.done.get(&name)
     }
 
-    /// Keeps what a write has done for as long as its client may repeat it.
+    /// Keeps a write's result for as long as its client may retry.
     pub(super) fn keep(&mut self, token: &ArchivedWriteToken, done: Done) {
         let (session, lowest) = (u128::from(token.session), u64::from(token.lowest));
         self.done.retain(|(writer, sequence), _| *writer != session || *sequence >= lowest);

@@ -1,5 +1,4 @@
-//! What partitions of a cluster in memory do besides keeping items. Indexes keep nothing: their rows are made from the items
-//! whenever somebody reads them.
+//! Table features in the in-memory cluster. Indexes store nothing: their rows are derived from the items on each read.
 
 use super::data::{Data, Partition};
 use super::items::{Answer, invalid};
@@ -122,7 +121,7 @@ impl Arrived {
 }
 
 impl Data {
-    /// Fills in what the control plane adds to the duties that somebody has asked for.
+    /// Fills in the feature fields that the control plane would add.
     pub(super) fn begin_duties(&mut self, table: &mut TableRow) {
         if table.duties == Duties::default() {
             return;
@@ -167,7 +166,7 @@ impl Data {
         table
     }
 
-    /// Has a partition of a global index hold what follows from the items of its table.
+    /// Rebuilds a global index partition from its base table.
     pub(super) fn follow(&mut self, id: PartitionId) {
         let Some(Partition { row, table: Some(hidden), .. }) = self.partitions.get(&id) else { return };
         let Some((table, index)) = hidden.name.split_once(':').filter(|_| hidden.duties.role == Role::Index)
@@ -207,14 +206,14 @@ impl Partition {
             partition: self.row.id,
             parent: self.row.parent,
             begins: self.ended.last().and_then(|last| last.ends).unwrap_or_default(),
-            // If it is off, there are no records behind the last one.
+            // A disabled stream ends after its last record.
             ends: (!stream.is_on).then(|| self.written.next()),
             began_ms: stream.made_ms,
         });
         self.ended.iter().copied().chain(own).collect()
     }
 
-    /// Puts an item, or removes it; yields the one before.
+    /// Puts or deletes an item and returns the old one.
     pub(super) fn store(&mut self, key: &[u8], item: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let before = match &item {
             Some(item) => self.items.insert(key.to_vec(), item.clone()),
@@ -240,7 +239,7 @@ impl Partition {
         before
     }
 
-    /// Whether an item can stand in the indexes of its table.
+    /// Validates an item's index keys.
     pub(super) fn check_indexes(&self, item: Option<&[u8]>) -> Result<(), Refusal> {
         let Some((table, item)) = self.table.as_ref().zip(item) else { return Ok(()) };
         let view = ItemView::parse(item).map_err(invalid)?;

@@ -1,4 +1,4 @@
-//! Failures that a test asks for.
+//! Fault injection.
 
 use super::nodes::{Arrived, State};
 use evenkeel_caller::lock;
@@ -8,7 +8,7 @@ use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// A kind of requests for the items of tables.
+/// A kind of item request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
     /// One item is read.
@@ -23,25 +23,26 @@ pub enum Request {
     Range,
     /// A partition gets its part of a transaction.
     Transact,
-    /// A partition hears what was decided about a transaction.
+    /// A partition receives a transaction's decision.
     Finish,
 }
 
-/// What becomes of a request.
+/// The fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// It is refused because there is too much to do.
+    /// Rejects the request as overloaded.
     Overloaded,
-    /// It is refused for this reason.
+    /// Rejects the request with this code.
     Refused(RefusalCode),
-    /// It is carried out, and the connection breaks before the answer. Other requests on the connection lose theirs, too.
+    /// Executes the request, then closes the connection before responding. Other requests on it lose their responses
+    /// too.
     LoseAnswer,
-    /// Nothing happens for so long. Then it is carried out and answered.
+    /// Delays the request, then serves it.
     Silence(Duration),
 }
 
 impl State {
-    /// The failure that was asked for a request that has just arrived.
+    /// The fault scheduled for an incoming request.
     pub(super) fn failure_of(&self, arrived: &Arrived) -> Option<Failure> {
         let mut failures = lock(&self.failures);
         if failures.is_empty() {
@@ -54,7 +55,7 @@ impl State {
 }
 
 impl Arrived {
-    /// What is asked of a table. The client reads the catalogue by itself, so that does not count.
+    /// The kind of item request. The client's own catalogue reads are excluded.
     pub(super) fn request(&self) -> Option<Request> {
         let of_table = |id: PartitionId, request| (id != PartitionId::CATALOGUE).then_some(request);
         match self.kind()? {

@@ -1,4 +1,4 @@
-//! What nodes of a cluster in memory answer: greetings, and requests for items.
+//! The in-memory cluster's handlers for handshakes and item requests.
 
 use super::data::{CLUSTER, Data, Done, Partition};
 use super::nodes::Arrived;
@@ -23,19 +23,19 @@ use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The frame of an answer, or why there is none.
+/// A response frame or a rejection.
 pub(super) type Answer = Result<Bytes, Refusal>;
 
 /// A partition as a request names it.
 type Named = (PartitionId, Generation);
 
-/// The refusal of a request that makes no sense.
+/// The rejection of an invalid request.
 pub(super) fn invalid(error: impl Display) -> Refusal {
     Refusal::new(RefusalCode::Invalid, error.to_string())
 }
 
 impl Arrived {
-    /// Does what is asked; yields the frame that says so. Nobody waits for an answer to a ping.
+    /// Executes the request and returns the response frame. Pings get none.
     pub async fn carried_out(&self) -> Option<Bytes> {
         let unchanged = SettingsChange::default();
         let frame = self.frame();
@@ -109,11 +109,11 @@ impl Arrived {
         }))
     }
 
-    /// Does something with a partition, if this node may: the one that leads it, or else any that has a copy. If it may
-    /// not, the answer says who leads.
+    /// Runs an action on a partition if this node is its leader or, where allowed, any replica. Otherwise redirects to
+    /// the leader.
     ///
     /// # Errors
-    /// There is no such partition, or what is done refuses the request.
+    /// If the partition does not exist or the action rejects the request.
     pub fn on_partition(
         &self,
         (id, generation): Named,
@@ -207,7 +207,7 @@ impl Arrived {
                 new: told(after.as_deref(), terms.return_new.into(), tells_sizes),
             };
             if let Some(token) = token {
-                // As on nodes, whoever repeats the write is not told sizes again.
+                // As on real nodes, a deduplicated retry returns no sizes.
                 partition.keep(token, done(false));
             }
             Ok(self.written(&done(true)))
@@ -224,7 +224,7 @@ impl Arrived {
         self.on_partition(named, range.consistent, |partition| self.page(range, &partition.items))
     }
 
-    /// The part of some rows that is asked for.
+    /// The requested page of these rows.
     pub(super) fn page(&self, range: &ArchivedRange<'_>, rows: &BTreeMap<Vec<u8>, Vec<u8>>) -> Answer {
         let filter = range.filter.as_ref().map(|filter| ConditionView::check(filter));
         let filter = filter.transpose().map_err(invalid)?;
@@ -263,7 +263,7 @@ impl Arrived {
         let after = Slot::from(&decode::<Watch>(self.frame()).map_err(invalid)?.after);
         let mut applied = self.state().applied.subscribe();
         let patience = Duration::from_micros(self.frame().header.timeout_us) / 2;
-        // If nothing changes in time, that is the answer.
+        // On timeout, respond without a change.
         let _ = timeout(patience, applied.wait_for(|applied| *applied > after.0)).await;
         let applied = Slot(*self.state().applied.borrow());
         Ok(self.reply(&Changed { applied }))
@@ -292,8 +292,8 @@ pub(super) fn changed(change: Change<'_>, before: Option<&ItemView<'_>>) -> Resu
     }
 }
 
-/// The part of an item that the answer to a write contains. If nothing of it is wanted, the answer may tell its size: an
-/// item that is not there has 0 bytes.
+/// The part of an item returned by a write. If none is requested, the response may carry its size, 0 for a missing
+/// item.
 fn told(item: Option<&[u8]>, wanted: Wanted, tells_sizes: bool) -> Option<Vec<u8>> {
     let size = || outline(item.map_or(0, stored_item_bytes) as u32).to_vec();
     match wanted {

@@ -1,4 +1,4 @@
-//! Where tables and partitions are: what a cluster in memory answers to clients, and to those who keep a map of it.
+//! The in-memory cluster's route responses, for clients and metadata servers.
 
 use super::data::Partition;
 use super::items::{Answer, invalid};
@@ -13,9 +13,9 @@ use std::ops::Bound;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// Most questions of one request.
+/// Maximum look-ups per request.
 const LOOK_UPS_MAX: usize = 256;
-/// Most groups of one answer.
+/// Maximum groups per response.
 const LED_MAX: usize = 64;
 
 impl Arrived {
@@ -35,7 +35,7 @@ impl Arrived {
         Ok(self.reply(&data.map.look_up(asked)))
     }
 
-    /// What this node leads, in turn.
+    /// The next page of the partitions that this node leads.
     pub(super) fn led(&self) -> Answer {
         let AskLed { turn, .. } = decode::<AskLed>(self.frame()).map_err(invalid)?.into();
         let data = lock(&self.state().data);
@@ -43,7 +43,7 @@ impl Arrived {
         let leads_here = |partition: &&Partition| partition.row.replicas[0].place.node == self.node();
         let here = behind.map(|(_, partition)| partition).filter(leads_here);
         let groups: Vec<Whereabouts> = here.take(LED_MAX).map(Partition::whereabouts).collect();
-        // Behind the last one begins the next round.
+        // Wrap around after the last one.
         let last = groups.last().filter(|_| groups.len() == LED_MAX);
         let turn = last.map_or(PartitionId::CATALOGUE, |last| last.word.partition);
         Ok(self.reply(&Led { incarnation: 1, upto: *self.state().applied.borrow(), turn, groups }))

@@ -1,4 +1,4 @@
-//! The nodes of a cluster in memory: where they listen, and the requests that arrive.
+//! The in-memory cluster's listeners and incoming requests.
 
 use super::data::Data;
 use super::failures::{Failure, Request};
@@ -13,7 +13,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::{mpsc, watch};
 
-/// Sees every request first, and may keep it.
+/// Sees every request first, and may consume it.
 type Interceptor = Box<dyn Fn(Arrived) -> Option<Arrived> + Send + Sync>;
 
 /// What all nodes share.
@@ -22,7 +22,7 @@ pub(super) struct State {
     /// Counts the changes of the catalogue.
     pub(super) applied: watch::Sender<u64>,
     pub(super) interceptor: OnceLock<Interceptor>,
-    /// Those that tests wait for.
+    /// Scheduled faults.
     pub(super) failures: Mutex<VecDeque<(Request, Failure)>>,
 }
 
@@ -37,7 +37,7 @@ impl Default for State {
     }
 }
 
-/// The way back to whoever sent a request.
+/// The response channel of a request.
 #[derive(Clone)]
 struct Lane {
     state: Arc<State>,
@@ -54,7 +54,7 @@ pub struct Arrived {
 }
 
 impl State {
-    /// Changes the catalogue, and tells all who watch it.
+    /// Changes the catalogue and notifies watchers.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Data) -> T) -> T {
         let changed = change(&mut lock(&self.data));
         self.applied.send_modify(|applied| *applied += 1);
@@ -127,7 +127,7 @@ impl Lane {
 }
 
 impl Arrived {
-    /// What is asked, if this program knows it.
+    /// The message kind, if known.
     pub fn kind(&self) -> Option<Kind> {
         Kind::from_number(self.frame.header.kind)
     }
@@ -142,7 +142,7 @@ impl Arrived {
         Arrived { frame, ..self }
     }
 
-    /// The node that is asked.
+    /// The receiving node.
     pub fn node(&self) -> NodeId {
         self.lane.node
     }
@@ -156,7 +156,7 @@ impl Arrived {
         &self.lane.state
     }
 
-    /// The frame that answers the request by this message.
+    /// Encodes a response to this request.
     pub fn reply<M: Message>(&self, message: &M) -> Bytes {
         encode(message, self.frame.header.request_id, 0)
     }
@@ -172,7 +172,7 @@ impl Arrived {
         self.lane.connection.close(0u32.into(), b"closed by the test");
     }
 
-    /// Carries the request out and answers it.
+    /// Executes the request and responds.
     pub async fn answer(self) {
         if let Some(bytes) = self.carried_out().await {
             self.send(bytes);

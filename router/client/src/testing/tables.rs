@@ -1,4 +1,4 @@
-//! The control plane of a cluster in memory: tables are made, changed and deleted at once.
+//! The in-memory cluster's control plane. Tables are created, updated and deleted immediately.
 
 use super::data::Data;
 use super::items::{Answer, invalid};
@@ -12,7 +12,7 @@ use evenkeel_wire::message::{ArchivedBilling, ArchivedCreateTable, ArchivedUpdat
 use evenkeel_wire::{Refusal, RefusalCode};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Partitions of a new table; more than one, so that tests meet their borders.
+/// Partitions per new table; several, so that tests cross partition boundaries.
 pub(super) const PARTITIONS: usize = 4;
 
 impl Arrived {

@@ -1,5 +1,5 @@
-//! Transactions in a cluster in memory: prepared, finished, or made at once, as partitions of nodes do it. Their times do not
-//! matter, and nobody settles what a client has left.
+//! Transactions in the in-memory cluster: prepare, finish and one-phase commit, as on real nodes. Timestamps are
+//! ignored, and abandoned transactions are not recovered.
 
 use super::data::Partition;
 use super::items::{Answer, changed, invalid};
@@ -21,10 +21,10 @@ pub(super) struct Part {
     has_first: bool,
 }
 
-/// An item, or nothing in its place.
+/// An item, or `None` for a delete.
 type NewItem = Option<Vec<u8>>;
 
-/// Why an action cannot be carried out.
+/// Why an action is rejected.
 type Fault = (ReasonCode, String);
 
 impl Arrived {
@@ -77,7 +77,7 @@ impl Arrived {
             if asked.keys.iter().any(|key| partition.is_locked(key)) {
                 return Err(Refusal::new(RefusalCode::Conflict, "a transaction is in progress"));
             }
-            // Any write of the partition counts as one of the item, so that two equal rounds are sure to be steady.
+            // Any write to the partition changes the version, so two equal rounds guarantee a snapshot.
             let version = partition.written.0;
             let item = |key: &[u8]| Versioned { version, item: partition.items.get(key).map(Vec::as_slice) };
             let items = asked.keys.iter().map(|key| item(key)).collect();
@@ -91,12 +91,12 @@ impl Partition {
         self.row.lower.as_slice() <= key && self.row.upper.as_ref().is_none_or(|upper| key < upper.as_slice())
     }
 
-    /// Whether a transaction waits for its decision that has an action on this item.
+    /// Whether a prepared transaction has locked this item.
     pub(super) fn is_locked(&self, key: &[u8]) -> bool {
         self.prepared.values().flat_map(|part| &part.actions).any(|(locked, _)| locked == key)
     }
 
-    /// What there is to say of actions that came before; `first` is the key of one of them.
+    /// The state of a request seen before, if any; `first` is the key of one of its actions.
     fn known(
         &self,
         number: u128,
@@ -116,7 +116,7 @@ impl Partition {
         Some(if *hash == request.hash { PreparedState::Before } else { PreparedState::OtherRequest })
     }
 
-    /// What an action would make of its item; nothing if it only checks it.
+    /// Evaluates an action and returns the new item; `None` for a condition check.
     fn judge(&self, action: &ArchivedTransactAction<'_>) -> Result<Option<NewItem>, Fault> {
         let refused = |refusal: Refusal| (ReasonCode::Invalid, refusal.message);
         if self.is_locked(&action.key) {

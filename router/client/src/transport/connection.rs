@@ -1,4 +1,4 @@
-//! A connection to one shard of a node: two lanes, and the requests under way on them.
+//! A connection to one shard: two lanes and their in-flight requests.
 
 use crate::limits::{
     CONNECT_HEAD_START, CONNECT_TIMEOUT, CONNECTION_UNACKNOWLEDGED_BYTES_MAX, CONNECTION_WINDOW_BYTES,
@@ -29,7 +29,7 @@ use std::time::Instant;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, sleep_until, timeout};
 
-/// What a node said about itself and its cluster.
+/// A node's handshake information about itself and its cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Greeting {
     pub(crate) cluster: ClusterId,
@@ -52,7 +52,7 @@ impl From<&ArchivedWelcome> for Greeting {
     }
 }
 
-/// A connection from its beginning on. Dropping it closes it.
+/// A connection that may still be handshaking. Dropping it closes it.
 struct Open(Arc<Line>);
 
 impl Deref for Open {
@@ -69,14 +69,14 @@ impl Drop for Open {
     }
 }
 
-/// A greeted connection. Dropping it closes it.
+/// An established connection. Dropping it closes it.
 pub(crate) struct Connection {
     line: Open,
     in_flight: Semaphore,
     greeting: Greeting,
 }
 
-/// Why a connection could not be made, for a person.
+/// A readable connection error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct ConnectFailure(pub(crate) Arc<str>);
@@ -95,7 +95,7 @@ pub(crate) struct Dialer {
     incarnation: u64,
     counters: Arc<Counters>,
     started: Instant,
-    /// The addresses of all nodes, as the nodes have told them.
+    /// All node addresses, as reported by nodes.
     nodes: Mutex<Vec<NodeAddress>>,
 }
 
@@ -116,17 +116,17 @@ impl Dialer {
         u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// The nodes that have been heard of.
+    /// The known nodes.
     pub(crate) fn nodes(&self) -> Vec<NodeAddress> {
         lock(&self.nodes).clone()
     }
 
-    /// Where a shard is, if its node has been heard of.
+    /// A shard's address, if its node is known.
     pub(crate) fn target(&self, place: Place) -> Option<Target> {
         Target::find(&lock(&self.nodes), place)
     }
 
-    /// Takes note of the addresses that a node tells; the newest ones count.
+    /// Records the addresses reported by a node; the newest win.
     fn learn(&self, said: &[NodeAddress]) {
         let mut nodes = lock(&self.nodes);
         for node in said {
@@ -141,12 +141,12 @@ impl Dialer {
         &self.endpoint
     }
 
-    /// Connects to `host:port` and greets the node there. If a name has several addresses, the first one that answers counts.
+    /// Connects to `host:port` and handshakes. Of several resolved addresses, the first to respond wins.
     pub(crate) async fn dial(&self, address: &str) -> Result<Connection, ConnectFailure> {
         self.dial_as(address, SERVER_NAME).await
     }
 
-    /// As [`dial`](Dialer::dial), if the certificate there has to carry this name.
+    /// Like [`dial`](Dialer::dial), but expects this certificate name.
     pub(crate) async fn dial_as(&self, address: &str, name: &str) -> Result<Connection, ConnectFailure> {
         let result = self.dial_any(address, name).await;
         match &result {
@@ -162,7 +162,7 @@ impl Dialer {
     async fn dial_any(&self, address: &str, name: &str) -> Result<Connection, ConnectFailure> {
         let failed = |error| ConnectFailure::new(format_args!("the name cannot be resolved: {error}"));
         let mut found: Vec<_> = tokio::net::lookup_host(address).await.map_err(failed)?.collect();
-        // Nodes whose hosts have names listen on IPv4 unless they are told otherwise.
+        // Nodes configured with host names listen on IPv4 by default.
         found.sort_by_key(SocketAddr::is_ipv6);
         self.dial_first(found, name).await
     }
@@ -222,10 +222,10 @@ impl Dialer {
     }
 }
 
-/// Gives the connection up if the node owes answers and shows no sign of life. While nobody waits for any, this only keeps it
-/// alive. Ends soon after the connection.
+/// Closes the connection if requests are outstanding and the node sends nothing. Otherwise only sends keep-alives.
+/// Stops soon after the connection closes.
 async fn watch(line: Arc<Line>, started: Instant) {
-    // A live node acknowledges this, however long its answers take.
+    // A live node acknowledges this, however slow its responses are.
     let ping = || line.send(Lane::Small, encode(&Ping {}, 0, 0));
     let (mut heard, mut silent) = (line.heard(), 0);
     while !line.pending.is_lost() {
@@ -253,7 +253,7 @@ async fn watch(line: Arc<Line>, started: Instant) {
     }
 }
 
-/// When idle connections break the silence next. All of one client do so at the same moment, so that it wakes up once for them.
+/// The next keep-alive time. It is aligned across a client's connections, so that the client wakes once.
 fn next_keep_alive(started: Instant, now: Instant) -> Instant {
     let passed = now.saturating_duration_since(started).div_duration_f64(KEEP_ALIVE);
     started + KEEP_ALIVE.mul_f64(passed.floor() + 1.0)
@@ -273,8 +273,8 @@ impl Connection {
         self.line.run(errand);
     }
 
-    /// Sends the frame that `encode` makes for a request id, and waits for its answer. `sent` becomes true
-    /// before the first byte can reach the node. Dropping the future abandons the answer.
+    /// Sends the frame that `encode` builds from a request ID, and waits for the response. `sent` becomes true before
+    /// the first byte can reach the node. Dropping the future discards the response.
     pub(crate) async fn request(
         &self,
         choice: LaneChoice,

@@ -1,11 +1,11 @@
-//! The client's end of QUIC: one socket, and one task that drives quinn's protocol machine for all connections.
+//! The client's QUIC endpoint: one socket, and one task that drives quinn's state machine for all connections.
 //!
 //! ```text
 //! requests ── Line::send ── orders ──▶ the task ──▶ socket
 //!          ◀────── Line::pending ───── (turns)  ◀── socket
 //! ```
 //!
-//! So a request is one hop from the socket, and so is its answer. With quinn's own tasks, an answer passes three of them
+//! Requests and responses are thus one task hop from the socket. With quinn's own tasks, a response takes three
 //! (decision 0017).
 
 mod commands;
@@ -30,10 +30,10 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Why connections end with their client.
+/// The close reason when the client shuts down.
 const CLOSED: &str = "the client was closed";
 
-/// Where connections begin. Dropping it closes all of them.
+/// Owns a client's connections. Dropping it closes them.
 pub(crate) struct Endpoint {
     orders: Arc<Orders>,
     counters: Arc<Counters>,
@@ -60,8 +60,8 @@ impl Endpoint {
         Ok(Endpoint { orders, counters, is_ipv6, task })
     }
 
-    /// Begins a connection to somebody whose certificate has this name. Frames that are sent on it leave behind the
-    /// handshake. If that fails, the line is lost.
+    /// Starts connecting to a peer with this certificate name. Frames are queued until the handshake completes. If it
+    /// fails, the connection is marked lost.
     pub(crate) fn connect(&self, config: ClientConfig, address: SocketAddr, name: &str) -> Arc<Line> {
         let line = Arc::new(Line::new(self.orders.clone(), self.counters.clone()));
         let address = match (address, self.is_ipv6) {
@@ -84,7 +84,7 @@ impl Endpoint {
         self.orders.give(Order::End);
     }
 
-    /// Waits until it is closed, and the other sides have been told.
+    /// Waits until the endpoint is closed and peers are notified.
     pub(crate) async fn closed(&self) {
         // Nothing is ever sent.
         let _ = self.task.clone().changed().await;

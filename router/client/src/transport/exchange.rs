@@ -9,19 +9,19 @@ use evenkeel_wire::{Frame, Kind, Message, encode};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout};
 
-/// Time left, at least 1: 0 means that none was given.
+/// The remaining time, at least 1, since 0 means no timeout.
 pub(crate) fn microseconds_until(deadline: Instant) -> u64 {
     let left = deadline.saturating_duration_since(Instant::now());
     u64::try_from(left.as_micros()).unwrap_or(u64::MAX).max(1)
 }
 
-/// The connection of a link, unless making it takes so long that another one should be tried.
+/// The link's connection, unless connecting takes so long that another replica should be tried.
 pub(crate) async fn connected(link: &Arc<Link>) -> Result<Arc<Connection>, String> {
     let late = |_| format!("no connection within {CONNECT_PATIENCE:?}");
     timeout(CONNECT_PATIENCE, link.connection()).await.map_err(late)?.map_err(|failure| failure.to_string())
 }
 
-/// Asks once, whoever leads; yields an answer of the kind that is wanted, or why there is none.
+/// Sends one request, ignoring leadership. Returns a response of the expected kind or an error.
 pub(crate) async fn ask_once<M: Message>(
     link: &Arc<Link>,
     question: &M,
@@ -46,7 +46,7 @@ pub(crate) async fn ask_once<M: Message>(
 }
 
 impl Inner {
-    /// Asks one replica once, whoever leads.
+    /// Sends one request to a replica, ignoring leadership.
     pub(crate) async fn ask_replica<M: Message>(
         &self,
         target: &Target,

@@ -1,4 +1,4 @@
-//! How clients prove themselves and whom they trust, which may change while they run.
+//! Reloadable client TLS credentials.
 
 use crate::file::{ClientFileError, TlsFiles, read};
 use crate::tls::{TlsError, client_config};
@@ -8,8 +8,8 @@ use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-/// The TLS configuration of clients. Each connection is made with the newest one; those that are open go on. Clones are
-/// one and the same.
+/// A client TLS configuration, shared by its clones. New connections use the latest one; open connections are
+/// unaffected.
 #[derive(Clone)]
 pub struct ClientTls(Arc<Source>);
 
@@ -24,7 +24,7 @@ struct Watched {
     seen: Mutex<Contents>,
 }
 
-/// What the files hold: authority, certificate and key.
+/// The file contents: CA, certificate and key.
 #[derive(PartialEq, Eq)]
 struct Contents([Vec<u8>; 3]);
 
@@ -46,8 +46,7 @@ impl From<Arc<rustls::ClientConfig>> for ClientTls {
 }
 
 impl ClientTls {
-    /// Reads certificates and key from files, which `named_in` names. When they are replaced, new connections use what
-    /// they hold then.
+    /// Loads certificates and key from the files listed in `named_in`. New connections pick up replaced files.
     ///
     /// # Errors
     /// A file that cannot be read; or files that cannot be used, by the path of `named_in`.
@@ -67,7 +66,7 @@ impl ClientTls {
     /// The configuration for a new connection.
     pub(crate) fn get(&self) -> Arc<rustls::ClientConfig> {
         if let Some(watched) = &self.0.watched {
-            // To read three small files takes far less time than the handshake that follows.
+            // Reading three small files is much faster than the handshake that follows.
             watched.look(&self.0.newest);
         }
         self.0.newest.load_full()
@@ -75,9 +74,9 @@ impl ClientTls {
 }
 
 impl Watched {
-    /// Takes up what the files hold, if it is new and fits.
+    /// Reloads the files if they have changed and are valid.
     fn look(&self, newest: &ArcSwap<rustls::ClientConfig>) {
-        // Taken first: otherwise somebody who has read earlier could put older contents in the place of newer ones.
+        // Lock first, or an earlier reader could overwrite newer contents.
         let mut seen = lock(&self.seen);
         // A file that is being replaced may be missing for a moment.
         let Ok(found) = Contents::read(&self.files) else { return };

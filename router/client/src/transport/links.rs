@@ -1,8 +1,7 @@
-//! One link for each shard: its connection is made when first wanted, and made again after a loss. Metadata servers that are
-//! no nodes have such links, too; whoever asks them keeps those.
+//! One link per shard, which connects lazily and reconnects after a loss. Links to standalone metadata servers are
+//! owned by their callers.
 //!
-//! The first task that needs a missing connection starts making it, and all who need it wait for the
-//! same result. This runs as a task of its own, so it goes on if those who wait give up.
+//! Concurrent callers share one connection attempt. It runs as its own task, so it continues if they give up.
 
 use crate::limits::SUSPICION;
 use crate::tls::{METADATA_SERVER_NAME, SERVER_NAME};
@@ -26,15 +25,15 @@ pub(crate) struct Links {
     table: ArcSwap<LinkTable>,
 }
 
-/// The way to one shard.
+/// A reconnecting link to one shard.
 pub(crate) struct Link {
     target: Target,
-    /// The name that the certificate there has to carry.
+    /// The expected certificate name.
     name: &'static str,
     dialer: Arc<Dialer>,
     runtime: Handle,
     connection: ArcSwapOption<Connection>,
-    /// Until when other shards are asked before this one, in microseconds of the dialer's clock.
+    /// Other shards are preferred until this time, in microseconds of the dialer's clock.
     suspected_until_us: AtomicU64,
     making: Mutex<Option<watch::Receiver<Made>>>,
 }
@@ -49,12 +48,12 @@ impl Links {
         &self.dialer
     }
 
-    /// Runs a task beside the connections.
+    /// Spawns a task on the connections' runtime.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.runtime.spawn(task);
     }
 
-    /// The link to a core. One that is up leads there, by whatever address it was made.
+    /// The link to a shard. A connected link is reused even if its address differs.
     pub(crate) fn link(&self, target: &Target) -> Arc<Link> {
         let is_right = |link: &&Arc<Link>| link.target.address == target.address || link.is_up();
         if let Some(link) = self.table.load().get(&target.place).filter(is_right) {
@@ -63,7 +62,7 @@ impl Links {
         self.insert(target, None)
     }
 
-    /// A link to a metadata server that is no node. It greets as shard 0 of node 0, which does not exist.
+    /// A link to a standalone metadata server, which identifies itself as shard 0 of the nonexistent node 0.
     pub(crate) fn apart(&self, address: &str) -> Arc<Link> {
         let target = Target { place: Place::default(), address: address.into(), zone: "".into() };
         self.unlisted(target, METADATA_SERVER_NAME, None)
@@ -91,7 +90,7 @@ impl Links {
         let mut kept = made.clone();
         self.table.rcu(|table| {
             let mut table = LinkTable::clone(table);
-            // Someone else may have made the same link in the meantime.
+            // Another task may have created the link meanwhile.
             let is_right =
                 |link: &&Arc<Link>| link.is_up() || link.target.address == target.address && !made.is_up();
             match table.get(&target.place).filter(is_right) {
@@ -123,19 +122,19 @@ impl Link {
         &self.target
     }
 
-    /// The shard did not answer: for a while others are asked before it.
+    /// Marks the shard unresponsive, so that others are preferred for a while.
     pub(crate) fn suspect(&self) {
         let until = self.dialer.clock_us().saturating_add(SUSPICION.as_micros() as u64);
         self.suspected_until_us.store(until, Ordering::Relaxed);
     }
 
-    /// Whether the shard did not answer lately, and no connection to it has been made since.
+    /// Whether the shard was recently unresponsive and has not been reconnected since.
     pub(crate) fn is_suspected(&self) -> bool {
         let until = self.suspected_until_us.load(Ordering::Relaxed);
         until > 0 && until > self.dialer.clock_us() && !self.is_up()
     }
 
-    /// The connection, made if need be.
+    /// Returns the connection, connecting if necessary.
     pub(crate) async fn connection(self: &Arc<Link>) -> Result<Arc<Connection>, ConnectFailure> {
         if let Some(connection) = self.up() {
             return Ok(connection);

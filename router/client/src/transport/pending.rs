@@ -1,8 +1,7 @@
-//! The requests of one connection that wait for their answers.
+//! The in-flight requests of one connection.
 //!
-//! A slab behind a lock that is held for nanoseconds. A request id consists of the slot's index and a
-//! number that rises with each use of the slot. So an answer that arrives after its request was
-//! abandoned finds another number, and is dropped.
+//! A slab behind a lock that is held for nanoseconds. A request ID combines the slot index and the slot's generation,
+//! so a late response to an abandoned request does not match and is dropped.
 
 use bytes::Bytes;
 use evenkeel_caller::lock;
@@ -21,24 +20,25 @@ use tokio::time::Instant;
 #[error("{0}")]
 pub(crate) struct Lost(pub(crate) Arc<str>);
 
-/// A request without a task of its own. The endpoint's task asks for its frame at the last moment, and hands it the answer.
+/// An inline request, without its own task. The endpoint task encodes it just before sending, and delivers the response
+/// by callback.
 pub(crate) trait Errand: Send + Sync {
-    /// Its frame, which leaves now.
+    /// Encodes the frame for immediate sending.
     fn frame(&self, id: u64) -> Bytes;
-    /// From when on it is given up.
+    /// When the request times out.
     fn deadline(&self) -> Instant;
-    /// What has become of it. This is called once, and with no lock held.
+    /// Receives the outcome. Called once, with no lock held.
     fn settle(&self, outcome: Result<Frame, Unanswered>);
 }
 
-/// Why an errand has no answer.
+/// Why an inline request got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Unanswered {
     Lost(Lost),
     Late,
 }
 
-/// Working space: whom to tell of answers when the lock is released.
+/// Scratch space for the requests to notify after unlocking.
 #[derive(Default)]
 pub(crate) struct Told {
     wakers: Vec<Waker>,
@@ -58,7 +58,7 @@ pub(crate) struct Pending {
     table: Mutex<Table>,
     /// Follows `Table::lost`, and can be read without the lock.
     is_lost: AtomicBool,
-    /// Told when a request waits, if `Table::is_awaited`.
+    /// Notified on a new request, if `Table::is_awaited`.
     begun: Notify,
 }
 
@@ -67,7 +67,7 @@ struct Table {
     slots: Vec<Slot>,
     free: Vec<u32>,
     lost: Option<Lost>,
-    /// Whether somebody wants to know of the next request.
+    /// Whether a task is waiting for the next request.
     is_awaited: bool,
 }
 
@@ -83,7 +83,7 @@ enum State {
     Errand(Arc<dyn Errand>),
 }
 
-/// A request that waits; dropping it abandons the answer.
+/// A pending request; dropping it discards the response.
 pub(crate) struct Waiter<'a> {
     pending: &'a Pending,
     id: u64,
@@ -95,7 +95,7 @@ impl Pending {
         Ok(Waiter { pending: self, id: self.take_slot(State::Waiting(None))? })
     }
 
-    /// Takes a slot for an errand, and returns its id. If the connection is gone, the errand is told so instead.
+    /// Registers an inline request and returns its ID, or fails it if the connection is lost.
     pub(crate) fn run(&self, errand: &Arc<dyn Errand>) -> Option<u64> {
         let id = self.take_slot(State::Errand(errand.clone()));
         id.map_err(|lost| errand.settle(Err(Unanswered::Lost(lost)))).ok()
@@ -122,26 +122,26 @@ impl Pending {
         Ok(u64::from(slot.turn) << 32 | u64::from(index))
     }
 
-    /// Whether anybody waits.
+    /// Whether any request is pending.
     pub(crate) fn is_waiting(&self) -> bool {
         lock(&self.table).is_waiting()
     }
 
-    /// Ends as soon as a request waits. Only one task at a time may be here.
+    /// Resolves once a request is pending. Only one task may wait at a time.
     pub(crate) async fn until_waiting(&self) {
         while !self.is_waiting_or_told() {
             self.begun.notified().await;
         }
     }
 
-    /// Whether anybody waits. If not, `begun` tells when somebody does.
+    /// Whether any request is pending. If not, arms `begun`.
     fn is_waiting_or_told(&self) -> bool {
         let mut table = lock(&self.table);
         table.is_awaited = !table.is_waiting();
         !table.is_awaited
     }
 
-    /// Hands answers to those that wait for them. Returns how many answers nobody waited for.
+    /// Delivers responses. Returns how many had no waiter.
     pub(crate) fn answer(&self, frames: impl Iterator<Item = Frame>, told: &mut Told) -> u64 {
         let mut late = 0;
         let mut table = lock(&self.table);
@@ -162,7 +162,7 @@ impl Pending {
         late
     }
 
-    /// Gives up the errands whose time is over. Other requests have tasks that do so.
+    /// Times out overdue inline requests. Other requests time out in their own tasks.
     pub(crate) fn give_up_late_errands(&self, now: Instant) {
         let (mut table, mut told) = (lock(&self.table), Told::default());
         for index in 0..table.slots.len() {
@@ -174,7 +174,7 @@ impl Pending {
         told.tell();
     }
 
-    /// Fails every request that waits, and every one to come. Returns whether this was the first time.
+    /// Fails all pending and future requests. Returns whether this was the first call.
     pub(crate) fn lose(&self, reason: &str) -> bool {
         let (mut table, mut told) = (lock(&self.table), Told::default());
         if table.lost.is_some() {
@@ -214,7 +214,7 @@ impl Table {
         self.slots.get_mut(index as usize).filter(|slot| slot.turn == turn)
     }
 
-    /// Makes a slot free for its next turn; returns what it held.
+    /// Frees a slot for reuse and returns its state.
     fn release(&mut self, index: u32) -> State {
         self.free.push(index);
         let slot = &mut self.slots[index as usize];
@@ -265,7 +265,7 @@ impl Future for Waiter<'_> {
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         let abandoned = lock(&self.pending.table).release(self.id as u32);
-        // An answer that nobody read is freed outside the lock.
+        // Free an unread response outside the lock.
         drop(abandoned);
     }
 }
@@ -328,7 +328,7 @@ mod tests {
         assert_eq!(poll(&mut next, &woken), Poll::Ready(Ok(next.id())));
     }
 
-    /// Notes what has become of it.
+    /// An inline request that records its outcome.
     struct Noted {
         deadline: Instant,
         outcomes: Mutex<Vec<Result<u64, Unanswered>>>,

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Runs futures until one succeeds. The next one begins when another has failed, or when the last one has run for so long.
+/// Races futures until one succeeds. The next starts when one fails or after `head_start`.
 ///
 /// # Errors
 /// All failures, in the order of the futures.
@@ -51,7 +51,7 @@ mod tests {
     const SOON: Duration = Duration::from_millis(1);
     const NEVER: Duration = Duration::MAX;
 
-    /// Succeeds or fails with its number, or is silent.
+    /// Succeeds or fails with its number, or hangs.
     async fn ask(number: u8, succeeds: Option<bool>) -> Result<u8, u8> {
         match succeeds {
             Some(true) => Ok(number),

@@ -1,4 +1,4 @@
-//! The client without async code.
+//! Tests of the blocking client.
 
 use evenkeel_client::blocking::Client;
 use evenkeel_client::testing::Cluster;

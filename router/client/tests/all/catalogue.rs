@@ -1,4 +1,4 @@
-//! Tables, partitions and users that come, change and go.
+//! Tests of creating, changing and deleting tables, partitions and users.
 
 use crate::fake::{Cluster, table_row};
 use crate::{item, key, number, plain, text};

@@ -131,7 +131,7 @@ async fn requests_beyond_the_limit_in_flight_wait_for_their_turn() {
         tasks.spawn(async move { client.get("plain", key("a")).await });
     }
     let mut requests = Vec::new();
-    // A look-up may take one of the places.
+    // A look-up may occupy one slot.
     while requests.len() < LIMIT - 1 {
         requests.push(held.recv().await.unwrap());
     }

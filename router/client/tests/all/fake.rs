@@ -1,5 +1,4 @@
-//! The cluster in memory, told to do what no program can bring about: to hold requests, to send bytes that are no
-//! frames, to move partitions.
+//! The in-memory cluster with faults beyond its public API: held requests, malformed frames and moved partitions.
 
 use bytes::Bytes;
 use evenkeel_client::testing;
@@ -30,7 +29,7 @@ pub enum Action {
     Hold(mpsc::UnboundedSender<Held>),
     /// Bytes that are not a frame.
     Garbage,
-    /// The right answer with one bit changed.
+    /// The right response with one bit changed.
     FlippedBit,
 }
 
@@ -39,15 +38,15 @@ pub struct Held {
     request: Arrived,
 }
 
-/// What the test has said, and what has come.
+/// The scripted actions and recorded requests.
 #[derive(Default)]
 struct Script {
     actions: VecDeque<(Kind, Action)>,
     /// Kind and lane of every request.
     seen: Vec<(Kind, u64)>,
-    /// Session and sequence of every put that arrived, whatever became of it.
+    /// Session and sequence number of every put received.
     tokens: Vec<(u128, u64)>,
-    /// What each node was given of requests that are followed.
+    /// The trace parts stored on each node.
     traces: Vec<(NodeId, String, TracePart)>,
 }
 
@@ -88,8 +87,7 @@ impl Cluster {
         Cluster { cluster, script }
     }
 
-    /// Adds a table of this many partitions, spread over the nodes. Their numbers are that of the table times 100, and
-    /// their place.
+    /// Adds a table whose partitions are spread over the nodes. Their IDs are the table's times 100, plus their index.
     pub fn add_table(&self, row: &TableRow, partitions: usize) {
         self.change(|data| data.add_table(row, partitions));
     }
@@ -112,7 +110,7 @@ impl Cluster {
         });
     }
 
-    /// Puts another copy of a partition on a node. It answers reads that need not be current.
+    /// Adds a replica on a node, which serves eventually consistent reads.
     pub fn copy_partition(&self, id: PartitionId, node: NodeId) {
         self.change(|data| {
             let row = &mut data.partitions.get_mut(&id).unwrap().row;
@@ -121,7 +119,7 @@ impl Cluster {
         });
     }
 
-    /// Lets another node lead a partition, and answer all requests for it. The catalogue does not say so.
+    /// Moves a partition's leadership to another node, without updating the catalogue.
     pub fn lead(&self, id: PartitionId, node: NodeId) {
         let mut data = self.data();
         let partition = data.partitions.get_mut(&id).unwrap();
@@ -129,7 +127,7 @@ impl Cluster {
         partition.round += 1;
     }
 
-    /// Has the catalogue say that a node is reached by another port. The nodes know better.
+    /// Lists a node under a stale port, in the catalogue only.
     pub fn list_node_at(&self, id: NodeId, port_base: u16) {
         self.change(|data| {
             let NodeAddress { zone, host, shards, .. } =
@@ -184,7 +182,7 @@ impl Cluster {
     }
 }
 
-/// Writes into the catalogue where a partition is.
+/// Writes a partition's location to the catalogue.
 fn tell(data: &mut Data, id: PartitionId) {
     let row = data.partitions[&id].row.to_attributes();
     data.write_row(partition_key(id), &row);
@@ -200,7 +198,7 @@ impl Held {
     }
 }
 
-/// Takes note of a request, and keeps it if the test has said what to do with it.
+/// Records a request, and consumes it if an action is scripted.
 fn act(script: &Mutex<Script>, request: Arrived) -> Option<Arrived> {
     let mut script = script.lock().unwrap();
     let kind = request.kind().unwrap();
@@ -226,7 +224,7 @@ fn act(script: &Mutex<Script>, request: Arrived) -> Option<Arrived> {
     None
 }
 
-/// The leader of the catalogue lets everybody use what is left of the limit for writes.
+/// Grants every caller the remaining write limit.
 fn shares(request: &Arrived) -> Bytes {
     let asked = TakeShares::from(decode::<TakeShares>(request.frame()).unwrap());
     let share = |told: &TableUse| {
@@ -251,7 +249,7 @@ impl Script {
         }
     }
 
-    /// Answers what has to do with requests that are followed; yields what is left to do.
+    /// Handles tracing messages, and returns any request still to be served.
     fn follow(&mut self, kind: Kind, request: Arrived) -> Option<Arrived> {
         match kind {
             Kind::Traced => {

@@ -1,4 +1,4 @@
-//! The first request for a table asks where to go as often as every other one: once for each partition.
+//! The first request to a table sends as many look-ups as later ones: one per partition.
 
 use evenkeel_client::testing::Cluster;
 use evenkeel_client::{CreateTable, KeyType, SortCondition};
@@ -33,7 +33,7 @@ async fn berths() -> (Cluster, Arc<AtomicUsize>) {
     (cluster, asked)
 }
 
-/// Carries out a request of a client that knows no table, and checks how many look-ups arrive until it is done.
+/// Runs a request with a cold cache and checks the number of look-ups.
 macro_rules! check {
     ($cluster:ident, $asked:ident: $($look_ups:expr, |$items:ident| $request:expr;)*) => {$({
         let $items = $cluster.client().await.items("berths");
@@ -64,7 +64,7 @@ async fn each_write_of_a_batch_looks_up_for_itself() {
     let batch = cluster.client().await.batch();
     let batch = (0..25).fold(batch, |batch, number| batch.put("berths", &Berth { port: "Hull", number }));
     batch.await.unwrap();
-    // Those that found the way in the cache did not wait for their look-ups.
+    // Cache hits did not wait for their look-ups.
     let all_have_come = async {
         while asked.load(Ordering::Relaxed) < 25 {
             tokio::task::yield_now().await;

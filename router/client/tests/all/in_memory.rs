@@ -1,4 +1,4 @@
-//! The cluster in memory, as the tests of other programs see it.
+//! Tests of the in-memory cluster's public API.
 
 use crate::number;
 use evenkeel_client::testing::{Cluster, Failure, RefusalCode, Request};
@@ -35,7 +35,7 @@ fn fewer_ships(than: u64) -> Vec<u8> {
     condition.encode()
 }
 
-/// Counts a ship that comes into the port of Hull; yields how many there are.
+/// Increments Hull's ship count and returns it.
 async fn moor(client: &Client, table: &TableRow) -> Result<AttributeValue, Error> {
     let actions = vec![Action::Add(Path::attribute("ships"), number(1))];
     let (program, key_item) = (Update { operands: vec![], actions }.encode(), encode_item(&port("Hull")));

@@ -1,4 +1,4 @@
-//! Partitions that move, and those that others lead than the catalogue says.
+//! Tests of moved partitions, and of leaders that differ from the catalogue.
 
 use crate::fake::{Action, Cluster, table_row};
 use crate::{item, key};
@@ -47,7 +47,7 @@ async fn a_leader_that_has_moved_is_asked_where_another_member_says_that_it_is()
     let cluster = Cluster::start(2);
     cluster.add_table(&table_row(5, "plain", None), 1);
     cluster.copy_partition(PartitionId(500), NodeId(2));
-    // Nobody answers there, as where a node was before it moved.
+    // An unresponsive address, like that of a node that has moved.
     let former = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     cluster.list_node_at(NodeId(2), former.local_addr().unwrap().port());
     let client = cluster.client().await;

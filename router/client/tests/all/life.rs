@@ -1,4 +1,4 @@
-//! How a client finds its cluster, and how it ends.
+//! Tests of client discovery and shutdown.
 
 use crate::fake::{self, Cluster, table_row};
 use crate::{item, key, plain, until};

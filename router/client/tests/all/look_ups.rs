@@ -1,4 +1,4 @@
-//! How often metadata servers are asked, and what becomes of requests when they are not there.
+//! Tests of look-up counts and metadata server failures.
 
 use crate::fake::{Action, Cluster, table_row};
 use crate::{item, key, plain, until};
@@ -9,9 +9,9 @@ use evenkeel_wire::frame::OWNERS_TOLD_FROM;
 use evenkeel_wire::{Kind, RefusalCode};
 use std::time::Duration;
 
-/// Waits until the servers have been asked so often since `before`, and checks that the client has asked no more.
+/// Waits for `expected` look-ups since `before`, and checks that the client sent no more.
 async fn look_ups_are((cluster, client): (&Cluster, &Client), before: u64, expected: u64, what: &str) {
-    // Those that nobody waits for arrive a little later.
+    // Background look-ups arrive slightly later.
     until(|| cluster.look_ups() >= before + expected).await;
     assert_eq!(
         (cluster.look_ups() - before, client.statistics().lookups),
@@ -35,7 +35,7 @@ async fn tables_that_come_and_go_cost_a_client_nothing() {
         cluster.remove_table(&name);
     }
     look_ups_are((&cluster, &client), look_ups, 100, "one for each request").await;
-    // Only who leads the catalogue is asked now and then.
+    // Only the periodic check for the catalogue's leader remains.
     assert!(heard() - before < 10, "{before}, then {}", heard());
 }
 
@@ -69,7 +69,7 @@ async fn servers_are_asked_once_a_request_whatever_the_cache_holds() {
         misses.push(client.statistics().lookup_misses - missed);
     }
     assert_eq!([misses[0], misses[1], misses[4]], [4, 0, 40], "{misses:?}");
-    // An answer to a request before may have come after the flush.
+    // An earlier response may have arrived after the cache was cleared.
     assert!((1..=4).contains(&misses[2]) && (3..40).contains(&misses[3]), "{misses:?}");
 
     let before = cluster.look_ups();
@@ -125,7 +125,7 @@ async fn look_ups_go_along_with_requests_to_cores_that_serve_metadata() {
     assert!(more[0].0 >= more[0].1 && more[1].0 >= more[1].1 && more[2].0 == 0, "{more:?}");
 
     cluster.data().servers.retain(|node| *node != NodeId(2));
-    // The client hears of it by a refusal. From then on all its look-ups go to the other server.
+    // After one rejection, the client sends all look-ups to the other server.
     get_all().await;
     let before = cluster.look_ups();
     get_all().await;

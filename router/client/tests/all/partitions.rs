@@ -1,4 +1,4 @@
-//! What operators are told of partitions whose replicas have just changed.
+//! Tests of partition descriptions just after a membership change.
 
 use evenkeel_client::testing::{Cluster, RefusalCode};
 use evenkeel_client::{CreateTable, KeyType, PartitionDescription};
@@ -9,13 +9,13 @@ use evenkeel_wire::{Kind, Refusal};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The member on a node, which has its number.
+/// A member whose ID equals its node's.
 fn seat(number: u32, kind: MemberKind) -> Seat {
     let place = Place { node: NodeId(number), shard: ShardId(0) };
     Seat { member: MemberId(number), kind, place }
 }
 
-/// What a member says that has these others.
+/// The state reported by a member of this group.
 fn state(member: u32, leads: bool, seats: Vec<Seat>) -> ReplicaState {
     ReplicaState {
         member,
@@ -34,7 +34,7 @@ fn state(member: u32, leads: bool, seats: Vec<Seat>) -> ReplicaState {
     }
 }
 
-/// The nodes of the replicas, what each keeps, and whether it says anything.
+/// Each replica's node and kind, and whether it responded.
 fn told(partition: &PartitionDescription) -> Vec<(u32, MemberKind, bool)> {
     partition.replicas.iter().map(|one| (one.node.0, one.kind, one.state.is_ok())).collect()
 }
@@ -44,7 +44,7 @@ async fn replicas_are_those_that_the_leader_names_or_else_those_that_the_catalog
     let cluster = Cluster::with_nodes(4);
     let is_led = Arc::new(AtomicBool::new(true));
     let leads = is_led.clone();
-    // A log replica on node 4 stands in for the copy on node 3.
+    // A log replica on node 4 stands in for the full replica on node 3.
     let members = [(1, MemberKind::Storage), (4, MemberKind::Log), (2, MemberKind::Storage)];
     cluster.intercept(move |request| {
         if request.kind() != Some(Kind::PartitionState) {

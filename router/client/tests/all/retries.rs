@@ -1,4 +1,4 @@
-//! Refusals, lost answers and silence: what is tried again, and what an application is told.
+//! Tests of retries and errors after rejections, lost responses and timeouts.
 
 use crate::fake::{Action, Cluster, table_row};
 use crate::{item, key, plain, until};

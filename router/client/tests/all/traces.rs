@@ -1,4 +1,4 @@
-//! Requests that are followed.
+//! Tests of request tracing.
 
 use crate::fake::{Action, Cluster, table_row};
 use crate::{item, key, plain};

@@ -1,4 +1,4 @@
-//! Transactions: whatever is lost on the way, all is written or nothing, and nobody sees a part of it.
+//! Tests of transaction atomicity and isolation under message loss.
 
 use crate::fake::{Action, Cluster, table_row};
 use crate::{item, until};
@@ -41,7 +41,7 @@ pub async fn all_are(client: &Client, value: u64) -> bool {
     found.iter().all(|item| item.as_ref().unwrap().to::<Row>().unwrap().v == value)
 }
 
-/// Does something with each row of the ledger; yields how many there are.
+/// Applies `change` to each ledger row and returns their number.
 pub fn with_ledger(cluster: &Cluster, change: impl Fn(&mut Vec<u8>)) -> usize {
     let mut data = cluster.data();
     let ledger = data.table(LEDGER).unwrap().id;

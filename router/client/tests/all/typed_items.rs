@@ -1,4 +1,4 @@
-//! Typed items on a cluster in memory.
+//! Typed items on an in-memory cluster.
 
 use evenkeel_client::testing::{Cluster, Failure, Request};
 use evenkeel_client::{

@@ -1,4 +1,4 @@
-//! Users of the API, as programs follow them that verify requests.
+//! Tests of the user cache.
 
 use crate::until;
 use evenkeel_client::Client;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::task::JoinSet;
 
-/// Makes a user with these rights, or changes them.
+/// Creates or updates a user with these permissions.
 fn put(cluster: &Cluster, name: &str, rights: &str) {
     let key = AccessKeyRow { id: format!("key of {name}"), sealed_secret: vec![1], created_ms: 0 };
     let row = UserRow { rights: Rights::parse([rights]).unwrap(), ..UserRow::new(name, key) };
@@ -44,7 +44,7 @@ async fn users_are_followed_in_clusters_of_this_version_and_of_the_one_before() 
         until(|| rights("ann").is_none()).await;
         assert_eq!(client.access_key("key of ann").await, Ok(None));
         assert_eq!(client.some_access_key().map(|(id, _)| id).as_deref(), Some("key of bob"));
-        // Nobody has to wait for somebody who was made a moment ago.
+        // A new user is visible immediately.
         put(&cluster, "cid", "read");
         assert!(client.access_key("key of cid").await.unwrap().is_some(), "{version}");
     }
@@ -96,7 +96,7 @@ async fn a_user_who_was_made_just_now_is_known_even_if_all_maps_are_behind() {
             return Some(request);
         }
         if decode::<CompareMaps>(request.frame()).unwrap().waits {
-            // Nobody tells the client of its own accord.
+            // Suppress change notifications.
             return None;
         }
         if left.load(Ordering::Relaxed) == 0 {

@@ -1,4 +1,4 @@
-//! Questions for all partitions of a table.
+//! Tests of fan-out to all partitions of a table.
 
 use crate::fake::{Cluster, table_row};
 use crate::item;
@@ -20,8 +20,7 @@ async fn spread() -> (Cluster, Client, TableRow) {
     (cluster, client, row)
 }
 
-/// What a question yields that has to reach the partition in the middle first, then two others, and then the last four, each
-/// time before any of them answers.
+/// Runs a fan-out and checks that it reaches the middle partition, then two, then four, concurrently within each round.
 async fn asked_abreast<T>(cluster: &Cluster, kind: Kind, question: impl Future<Output = T>) -> T {
     let mut held = cluster.hold(kind, 7);
     let answer = async {
@@ -51,7 +50,7 @@ async fn the_partitions_of_a_stream_are_asked_side_by_side_and_its_shards_come_i
 #[tokio::test]
 async fn a_shard_is_asked_for_where_it_is_known_to_be_also_after_a_split() {
     let (cluster, client, row) = spread().await;
-    // So every question goes to where the partition is.
+    // Without a cache, no request uses a stale route.
     client.cache_routes(0);
     let find = async |partition: u64| {
         let before = cluster.seen(Kind::AskFeed);

@@ -21,7 +21,7 @@ use evenkeel_model::AttributeValue;
 /// Parses the condition in a parameter, `ConditionExpression` or `FilterExpression`.
 ///
 /// # Errors
-/// DynamoDB's texts.
+/// DynamoDB's messages.
 pub fn parse_condition(
     parameter: &str,
     source: &str,
@@ -30,7 +30,7 @@ pub fn parse_condition(
     parse(parameter, source, placeholders, whole)
 }
 
-/// A condition, up to where it ends.
+/// Parses a complete condition.
 pub(super) fn whole(parser: &mut Parser<'_>) -> Result<Condition, Fault> {
     let mut condition = Condition::default();
     or(parser, &mut condition)?;
@@ -84,7 +84,7 @@ fn primary(parser: &mut Parser<'_>, out: &mut Condition) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Whether this token shows that what stands before it is an operand.
+/// Whether this token implies that an operand precedes it.
 fn compares(token: &Token<'_>) -> bool {
     match token.kind {
         Kind::Symbol => comparator(token.text).is_some(),
@@ -126,7 +126,7 @@ fn function(parser: &mut Parser<'_>, name: &str) -> Result<Test, Fault> {
     Ok(operators::function(parser, name, first, second))
 }
 
-/// Notes a function that does not belong where it is called, and consumes the call.
+/// Records a misplaced function and consumes the call.
 fn misplaced(parser: &mut Parser<'_>, name: &str) -> Result<(), Fault> {
     let (rank, what) = match name {
         "if_not_exists" | "list_append" => {

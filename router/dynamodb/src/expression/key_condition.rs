@@ -1,7 +1,7 @@
-//! Key conditions: the part of the language that Query may use for keys.
+//! Key condition expressions for Query.
 //!
-//! They have the grammar of conditions, but only comparisons of a key attribute with a value, combined
-//! by AND, are allowed. Everything else is refused by name.
+//! They share the condition grammar, but allow only comparisons of a key attribute with a value, joined by AND.
+//! Anything else is rejected by name.
 
 use super::parser::{Fault, InClause, parse};
 use super::placeholders::Placeholders;
@@ -40,7 +40,7 @@ pub struct KeyCondition {
 /// Parses a key condition and resolves its placeholders.
 ///
 /// # Errors
-/// DynamoDB's texts.
+/// DynamoDB's messages.
 pub fn parse_key_condition(source: &str, placeholders: &Placeholders) -> Result<Vec<KeyCondition>, ApiError> {
     parse("KeyConditionExpression", source, placeholders, |parser| {
         let condition = super::condition::whole(parser)?;
@@ -70,7 +70,7 @@ fn unsupported(operator: &str) -> Fault {
     format!("Invalid operator used in KeyConditionExpression: {operator}")
 }
 
-/// The condition on a key attribute that a test may be.
+/// Converts a test to a key condition.
 pub fn key_condition(test: Test) -> Result<KeyCondition, Fault> {
     let (operand, comparison) = match test {
         Test::Compare(comparator, Operand::Value(value), path @ Operand::Path(_)) => {

@@ -1,6 +1,6 @@
-//! The tokens of the expression language, and the texts that say where one is out of place.
+//! The expression lexer and its syntax errors.
 
-/// What a token is.
+/// The token kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A name, keyword or function.
@@ -17,7 +17,7 @@ pub enum Kind {
     Unreadable,
 }
 
-/// A token and where it stands.
+/// A token and its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token<'a> {
     pub kind: Kind,
@@ -28,7 +28,7 @@ pub struct Token<'a> {
 }
 
 impl Token<'_> {
-    /// Whether it is this word, in capitals or not.
+    /// Whether it is this keyword, ignoring case.
     pub fn is_keyword(&self, keyword: &str) -> bool {
         self.kind == Kind::Word && self.text.eq_ignore_ascii_case(keyword)
     }
@@ -42,7 +42,7 @@ impl Token<'_> {
     }
 }
 
-/// An expression cut into tokens.
+/// A tokenized expression.
 #[derive(Debug)]
 pub struct Lexed<'a> {
     source: &'a str,
@@ -50,7 +50,7 @@ pub struct Lexed<'a> {
 }
 
 impl<'a> Lexed<'a> {
-    /// Cuts a source of less than 4 GB.
+    /// Tokenizes a source of less than 4 GB.
     pub fn new(source: &'a str) -> Lexed<'a> {
         let mut tokens: Vec<Token<'a>> = Vec::new();
         let mut open = Vec::new();
@@ -77,8 +77,7 @@ impl<'a> Lexed<'a> {
         }
     }
 
-    /// The error text for the token of this number, which does not belong where it stands. `near` is
-    /// the source from the token before it to the one behind it.
+    /// The error for an unexpected token at this index. `near` spans the previous to the next token.
     pub fn syntax_error(&self, at: usize) -> String {
         let Some(token) = self.tokens.get(at) else {
             let near = self.tokens.last().map_or(self.source, |last| last.text);
@@ -89,7 +88,7 @@ impl<'a> Lexed<'a> {
         format!("Syntax error; token: \"{}\", near: \"{}\"", token.text, &self.source[start..end])
     }
 
-    /// The token behind the brackets that open at this number, if they are closed.
+    /// The token after the brackets that open at this index, if they are closed.
     pub fn behind_brackets(&self, at: usize) -> Option<&Token<'a>> {
         self.tokens.get(self.tokens.get(at)?.closed_by? as usize + 1)
     }

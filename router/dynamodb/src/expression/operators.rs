@@ -1,5 +1,5 @@
-//! What operators and functions take and mean, however an expression is written. The expression language and PartiQL
-//! share these, so that both make the same programs and refuse the same operands.
+//! Semantics of operators and functions. Expressions and PartiQL share them, so that both produce the same programs and
+//! reject the same operands.
 
 use super::parser::{Fault, InClause};
 use evenkeel_expression::{Comparator, Operand, SetOperand, Step, Test, Update, size_of_constant};
@@ -9,15 +9,15 @@ use std::cmp::Ordering;
 /// The functions that are conditions by themselves.
 pub const TESTS: [&str; 5] =
     ["attribute_exists", "attribute_not_exists", "attribute_type", "begins_with", "contains"];
-/// Most operands of IN.
+/// Maximum operands of IN.
 const IN_OPERANDS_MAX: usize = 100;
 
-/// Takes faults of meaning, which are reported if the grammar is right.
+/// Collects semantic errors, which are reported only if the syntax is valid.
 pub trait Faults {
-    /// Keeps a fault of the present clause.
+    /// Records an error in the current clause.
     fn note_fault(&mut self, kind: InClause, fault: Fault);
 
-    /// Keeps the fault that an operand has a type that an operator or function does not take.
+    /// Records an operand type error.
     fn note_type(&mut self, operator: &str, operand: &AttributeValue) {
         let fault = format!(
             "Incorrect operand type for operator or function; operator or function: {operator}, operand type: {}",
@@ -32,7 +32,7 @@ pub fn operands_of(test: &str) -> usize {
     if test.ends_with("exists") { 1 } else { 2 }
 }
 
-/// The fault that an operator or function has this number of operands.
+/// The error for a wrong operand count.
 pub fn operand_count(name: &str, count: usize) -> Fault {
     format!(
         "Incorrect number of operands for operator or function; operator or function: {name}, number of operands: {count}"
@@ -43,7 +43,7 @@ fn requires_path(name: &str) -> Fault {
     format!("Operator or function requires a document path; operator or function: {name}")
 }
 
-/// The comparator that is written so.
+/// Parses a comparator symbol.
 pub fn comparator(symbol: &str) -> Option<Comparator> {
     Some(match symbol {
         "=" => Comparator::Equal,
@@ -139,7 +139,7 @@ fn of_type(faults: &mut impl Faults, value: Operand, name: Operand) -> Test {
     }
 }
 
-/// The size of an operand; of a constant only the number is left.
+/// The size of an operand; folded if it is constant.
 pub fn size(faults: &mut impl Faults, of: Operand) -> Operand {
     let sized = match of {
         Operand::Path(path) => return Operand::Size(path),
@@ -153,7 +153,7 @@ pub fn size(faults: &mut impl Faults, of: Operand) -> Operand {
     Operand::Value(AttributeValue::N(size.unwrap_or(Number::ZERO)))
 }
 
-/// A comparison of two operands by what is written as `symbol`.
+/// Compares two operands with the operator `symbol`.
 pub fn compare(
     faults: &mut impl Faults,
     (symbol, comparator): (&str, Comparator),
@@ -214,7 +214,7 @@ fn check_bounds(faults: &mut impl Faults, low: &AttributeValue, high: &Attribute
     }
 }
 
-/// The fault that the bounds of BETWEEN are not in order.
+/// The error for reversed BETWEEN bounds.
 pub fn bounds_out_of_order(low: &AttributeValue, high: &AttributeValue) -> String {
     format!(
         "The BETWEEN operator requires upper bound to be greater than or equal to lower bound; {}",
@@ -271,7 +271,7 @@ pub fn if_not_exists(faults: &mut impl Faults, update: &mut Update, first: u16, 
     }
 }
 
-/// Notes an operand that is a constant of a type that is not allowed.
+/// Records an error for a constant operand of a disallowed type.
 fn check_operand(
     faults: &mut impl Faults,
     update: &Update,

@@ -1,8 +1,7 @@
-//! What all expressions have in common: tokens in order, paths, placeholders, and how faults are reported.
+//! The shared expression parser: tokens, paths, placeholders and error reporting.
 //!
-//! If an expression breaks the grammar, that is reported, whatever else is wrong with it. So a fault of
-//! meaning (an undefined placeholder, an operand of the wrong type) is only noted where it is found, with
-//! its [`Rank`]. It is reported at the end if the grammar is right.
+//! Syntax errors take precedence. A semantic error (an undefined placeholder, a wrong operand type) is recorded with
+//! its [`Rank`], and reported at the end if the syntax is valid.
 
 use super::lexer::{Kind, Lexed, Token};
 use super::operators::Faults;
@@ -13,25 +12,25 @@ use evenkeel_expression::{OPERATORS_MAX, Path, Step};
 use evenkeel_model::AttributeValue;
 use evenkeel_model::limits::{EXPRESSION_BYTES_MAX, NESTING_LEVELS_READ_MAX};
 
-/// A fault of the expression, without the words that say which expression it is.
+/// An error message, without the prefix that names the expression.
 pub type Fault = String;
 
-/// The rank of a fault of meaning; of several faults the one with the least rank is reported.
+/// The priority of a semantic error; the lowest rank is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// Brackets that hold nothing but others.
+    /// Redundant parentheses.
     Brackets,
     /// A function that does not exist.
     UnknownFunction,
-    /// A function that is not allowed where it stands.
+    /// A function that is not allowed in this context.
     MisusedFunction,
     /// A name that needs a placeholder.
     Reserved,
-    /// A fault in the clause of this number.
+    /// An error in the clause with this index.
     Clause(u16, InClause),
 }
 
-/// The faults of one clause: a test of a condition, or all of another expression.
+/// Error ranks within a clause: one test of a condition, or any other whole expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum InClause {
     /// A placeholder that is not defined.
@@ -44,8 +43,7 @@ pub enum InClause {
     Other,
 }
 
-/// Most brackets that can be open at once. Each closed pair that is not redundant contains an operator, so
-/// brackets beyond this number can never be closed.
+/// Maximum bracket depth. Each non-redundant pair contains an operator, so deeper nesting is never valid.
 const OPEN_BRACKETS_MAX: usize = OPERATORS_MAX + 2;
 
 pub struct Parser<'a> {
@@ -56,7 +54,7 @@ pub struct Parser<'a> {
     open_brackets: usize,
     clause: u16,
     noted: Option<(Rank, Fault)>,
-    /// Whether the operand was the size of a constant; only the number is left of it.
+    /// Whether the operand was the folded size of a constant.
     pub size_of_constant: bool,
 }
 
@@ -107,7 +105,7 @@ impl<'a> Parser<'a> {
         self.lexed.tokens.get(self.at).copied()
     }
 
-    /// The token behind the next one.
+    /// The token after the next one.
     pub fn peek_second(&self) -> Option<Token<'a>> {
         self.lexed.tokens.get(self.at + 1).copied()
     }
@@ -116,24 +114,24 @@ impl<'a> Parser<'a> {
         self.at += 1;
     }
 
-    /// The fault that the next token does not belong here.
+    /// The error for an unexpected next token.
     pub fn unexpected(&self) -> Fault {
         self.lexed.syntax_error(self.at)
     }
 
-    /// Keeps a fault of meaning for the end, unless one that is reported before it is known.
+    /// Defers a semantic error, unless one with precedence is already recorded.
     pub fn note(&mut self, rank: Rank, fault: impl Into<Fault>) {
         if self.noted.as_ref().is_none_or(|(before, _)| rank < *before) {
             self.noted = Some((rank, fault.into()));
         }
     }
 
-    /// Keeps a fault of the present clause.
+    /// Records an error in the current clause.
     pub fn note_in_clause(&mut self, kind: InClause, fault: impl Into<Fault>) {
         self.note(Rank::Clause(self.clause, kind), fault);
     }
 
-    /// Begins another clause; its faults rank behind those of the clauses before.
+    /// Starts a new clause, whose errors rank after earlier ones.
     pub fn end_clause(&mut self) {
         self.clause = self.clause.saturating_add(1);
     }
@@ -152,14 +150,14 @@ impl<'a> Parser<'a> {
         if self.accept(symbol) { Ok(()) } else { Err(self.unexpected()) }
     }
 
-    /// The token behind the brackets that open here, or behind the next token, if they are closed.
+    /// The token after the brackets that open here or after the next token, if they are closed.
     pub fn behind_brackets(&self) -> Option<Token<'a>> {
         let at = self.at + usize::from(!self.is_symbol("("));
         self.lexed.behind_brackets(at).copied()
     }
 
-    /// Consumes the bracket that opens here. Brackets that hold nothing but another pair are a fault and are
-    /// consumed too. Yields how many brackets [`Parser::close`] must find.
+    /// Consumes an opening bracket and any redundant ones, which are an error. Returns how many [`Parser::close`] must
+    /// consume.
     pub fn open(&mut self) -> Result<usize, Fault> {
         let mut count = 1;
         while self.lexed.are_redundant(self.at) {
@@ -260,7 +258,7 @@ impl<'a> Parser<'a> {
         Ok(name)
     }
 
-    /// Whether a value's placeholder stands here.
+    /// Whether the next token is a value placeholder.
     pub fn is_value(&self) -> bool {
         self.peek().is_some_and(|token| token.kind == Kind::Value)
     }
@@ -286,8 +284,7 @@ impl Faults for Parser<'_> {
     }
 }
 
-/// Whether a word belongs to the grammar. Where a name is expected, such a word is reported as out of place,
-/// not as reserved.
+/// Whether a word is a grammar keyword. Used as a name, it gives a syntax error instead of a reserved-word error.
 fn is_keyword_of_grammar(word: &str) -> bool {
     ["SET", "REMOVE", "ADD", "DELETE"].iter().any(|keyword| word.eq_ignore_ascii_case(keyword))
         || is_keyword_of_logic(word)
@@ -300,7 +297,7 @@ fn is_keyword_of_logic(word: &str) -> bool {
 /// Up to this number of paths, each is compared with every other.
 const FEW_PATHS: usize = 16;
 
-/// The fault that two paths overlap or conflict, if any two do.
+/// The error for overlapping or conflicting paths, if any.
 pub fn overlap(paths: &[&Path]) -> Option<Fault> {
     if paths.len() > FEW_PATHS {
         // In sorted order, a path that clashes with any other also clashes with its neighbour.
@@ -318,7 +315,7 @@ pub fn overlap(paths: &[&Path]) -> Option<Fault> {
     ))
 }
 
-/// How two paths clash: one leads through the other, or one treats as a list what the other treats as a map.
+/// How two paths clash: one is a prefix of the other, or one expects a list where the other expects a map.
 fn clash(one: &Path, two: &Path) -> Option<&'static str> {
     let (one, two) = (one.steps(), two.steps());
     let common = one.iter().zip(two).take_while(|(a, b)| a == b).count();

@@ -7,9 +7,9 @@ use evenkeel_model::limits::EXPRESSION_VALUES_BYTES_MAX;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Longest placeholder, with its mark.
+/// Maximum placeholder length, including its prefix.
 const PLACEHOLDER_BYTES_MAX: usize = 255;
-/// Most bytes that repeated placeholders expand to. Nodes reject a larger compiled expression anyway.
+/// Maximum bytes that repeated placeholders expand to. Nodes reject a larger compiled expression anyway.
 const REPEATED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The placeholders of a request, and which of them its expressions have used so far.
@@ -25,11 +25,11 @@ pub struct Placeholders {
 }
 
 impl Placeholders {
-    /// Checks the placeholders of a request. `expressions` says whether it has any expression;
-    /// `absent` names the expressions that could have used values, where the service names them.
+    /// Checks the placeholders of a request. `expressions` says whether it has any expression; `absent` names the
+    /// expressions that could have used values, where the service names them.
     ///
     /// # Errors
-    /// DynamoDB's texts for placeholders without an expression, empty maps and malformed keys.
+    /// DynamoDB's messages for placeholders without an expression, empty maps and malformed keys.
     pub fn new(
         names: Option<BTreeMap<String, String>>,
         values: Option<BTreeMap<String, AttributeValue>>,
@@ -96,7 +96,7 @@ impl Placeholders {
     /// Whether every placeholder was used, once all expressions are parsed.
     ///
     /// # Errors
-    /// DynamoDB's text, with the unused keys.
+    /// DynamoDB's message, with the unused keys.
     pub fn check_used(&self) -> Result<(), ApiError> {
         let used = self.used.borrow();
         let given: [(&str, Vec<&String>); 2] =

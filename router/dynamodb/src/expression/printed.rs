@@ -11,7 +11,7 @@ use evenkeel_model::{AttributeValue, Number};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// Prints, and keeps what its placeholders stand for.
+/// Prints expressions and collects their placeholders.
 #[derive(Default)]
 struct Printer {
     names: BTreeMap<String, String>,
@@ -279,7 +279,7 @@ proptest! {
         tree.compile(&mut expected);
         let placeholders = printer.placeholders();
         let parsed = parse_condition("ConditionExpression", &source, &placeholders);
-        // Expressions of more than 4 KB are refused, whatever they say.
+        // Expressions over 4 KB are always rejected.
         prop_assume!(source.len() <= evenkeel_model::limits::EXPRESSION_BYTES_MAX);
         prop_assert_eq!(parsed.map_err(|error| error.message), Ok(expected), "{}", source);
         prop_assert!(placeholders.check_used().is_ok());

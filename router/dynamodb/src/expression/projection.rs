@@ -1,18 +1,18 @@
-//! Projection expressions: which parts of an item are wanted.
+//! Projection expressions.
 
 use super::parser::{InClause, overlap, parse};
 use super::placeholders::Placeholders;
 use crate::error::ApiError;
 use evenkeel_expression::{Path, Step};
 
-/// The parts of an item that are wanted, as a tree: paths that begin alike share their beginning.
+/// The projected paths, as a prefix tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Projection {
-    /// What is wanted at each name or index, in order.
+    /// The projection under each name or index, sorted.
     pub parts: Vec<(Step, Part)>,
 }
 
-/// What is wanted of a value.
+/// The projected part of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
     /// All of it.
@@ -22,7 +22,7 @@ pub enum Part {
 }
 
 impl Projection {
-    /// The tree of these paths. If one path is the beginning of another, the shorter one counts.
+    /// Builds the tree. If one path is a prefix of another, the shorter one wins.
     pub fn new<'p>(paths: impl IntoIterator<Item = &'p Path>) -> Projection {
         let mut tree = Projection::default();
         for path in paths {
@@ -51,7 +51,7 @@ impl Projection {
 /// Parses a projection expression.
 ///
 /// # Errors
-/// DynamoDB's texts.
+/// DynamoDB's messages.
 pub fn parse_projection(source: &str, placeholders: &Placeholders) -> Result<Projection, ApiError> {
     parse("ProjectionExpression", source, placeholders, |parser| {
         let mut paths = vec![parser.path()?];

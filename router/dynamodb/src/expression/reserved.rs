@@ -48,7 +48,7 @@ const WORDS: &str = "\
     VACUUM VALUE VALUED VALUES VARCHAR VARIABLE VARIANCE VARINT VARYING VIEW VIEWS VIRTUAL VOID WAIT WHEN \
     WHENEVER WHERE WHILE WINDOW WITH WITHIN WITHOUT WORK WRAPPED WRITE YEAR ZONE";
 
-/// Longest reserved word and some.
+/// An upper bound on the length of a reserved word.
 const BYTES_MAX: usize = 32;
 
 /// The words in order.

@@ -21,7 +21,7 @@ const SECTIONS: [&str; 4] = ["SET", "REMOVE", "ADD", "DELETE"];
 /// Parses an update expression.
 ///
 /// # Errors
-/// DynamoDB's texts.
+/// DynamoDB's messages.
 pub fn parse_update(source: &str, placeholders: &Placeholders) -> Result<Update, ApiError> {
     parse("UpdateExpression", source, placeholders, |parser| {
         let mut update = Update::default();
@@ -58,7 +58,7 @@ pub fn parse_update(source: &str, placeholders: &Placeholders) -> Result<Update,
     })
 }
 
-/// The rank of an action's section: faults of paths are reported section by section, in this order.
+/// The order in which sections report path errors.
 fn rank(action: &Action) -> u8 {
     match action {
         Action::Set(..) => 0,
@@ -92,8 +92,7 @@ fn is_set(value: &AttributeValue) -> bool {
     matches!(value, AttributeValue::Ss(_) | AttributeValue::Ns(_) | AttributeValue::Bs(_))
 }
 
-/// Notes a value that ADD or DELETE does not take. These faults spell types out, and are checked
-/// before the operands of SET.
+/// Records an invalid operand of ADD or DELETE. These errors spell out type names, and precede those of SET operands.
 fn check_operand_of_section(parser: &mut Parser<'_>, action: &Action) {
     let (section, value) = match action {
         Action::Add(_, value) if !matches!(value, AttributeValue::N(_)) && !is_set(value) => ("ADD", value),

@@ -1,5 +1,5 @@
-//! What writes put into the keys of indexes, with DynamoDB's checks and texts. They come before any condition; what an
-//! update makes of the item that is there is checked where that item is.
+//! Validates the index keys of writes, with DynamoDB's messages. These checks precede conditions; results that depend
+//! on the stored item are checked on the node.
 
 use crate::error::ApiError;
 use evenkeel_expression::{Action, SetOperand, Update};
@@ -7,10 +7,10 @@ use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::index::IndexFault;
 use evenkeel_model::{AttributeValue, ItemView, KeyAttribute};
 
-/// Checks that an item, as `encode_item` made it, may stand in the indexes of its table.
+/// Validates the index keys of an item encoded by `encode_item`.
 ///
 /// # Errors
-/// DynamoDB's text for the first index, by its name, that has a value which cannot be in its key.
+/// DynamoDB's message for the first index, by name, with an invalid key value.
 pub fn check_index_keys(table: &TableRow, item: &[u8]) -> Result<(), ApiError> {
     let duties = &table.duties;
     if duties.local.is_empty() && duties.global.is_empty() {
@@ -31,10 +31,10 @@ pub fn check_index_keys(table: &TableRow, item: &[u8]) -> Result<(), ApiError> {
     }
 }
 
-/// Checks the types that an update writes into the keys of indexes, as far as the request alone tells them.
+/// Validates the types that an update writes to index keys, where the request alone determines them.
 ///
 /// # Errors
-/// DynamoDB's text for the first one that is wrong.
+/// DynamoDB's message for the first one that is wrong.
 pub fn check_updated_types(table: &TableRow, update: &Update) -> Result<(), ApiError> {
     for action in update.actions.iter().filter(|action| is_whole(action)) {
         let Some(actual) = written_type(update, action) else { continue };
@@ -51,7 +51,7 @@ pub fn check_updated_types(table: &TableRow, update: &Update) -> Result<(), ApiE
 /// Checks that an update whose types fit sets no key of an index to an empty constant.
 ///
 /// # Errors
-/// DynamoDB's text for the first one.
+/// DynamoDB's message for the first one.
 pub fn check_updated_values(table: &TableRow, update: &Update) -> Result<(), ApiError> {
     for action in update.actions.iter().filter(|action| is_whole(action)) {
         let Action::Set(path, operand) = action else { continue };
@@ -81,12 +81,12 @@ fn keys(table: &TableRow) -> impl Iterator<Item = (&str, &KeyAttribute)> {
     local.chain(global)
 }
 
-/// Whether an action is about an attribute, and not about a part of one.
+/// Whether an action targets a top-level attribute.
 fn is_whole(action: &Action) -> bool {
     action.path().steps().len() == 1
 }
 
-/// The name of the type that an action writes; nothing if only the item tells it.
+/// The type that an action writes; `None` if it depends on the stored item.
 fn written_type(update: &Update, action: &Action) -> Option<&'static str> {
     match action {
         Action::Set(_, operand) => match &update.operands[usize::from(*operand)] {

@@ -12,15 +12,15 @@ use evenkeel_model::{AttributeValue, KeyAttribute, KeyValue};
 /// A range of encoded keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
-    /// The least key wanted.
+    /// The inclusive lower bound.
     pub lower: Vec<u8>,
-    /// The least key behind the range; nothing for no end.
+    /// The exclusive upper bound; `None` if unbounded.
     pub upper: Option<Vec<u8>>,
-    /// Whether it is read from the end.
+    /// Whether to read in descending order.
     pub reverse: bool,
 }
 
-/// What the conditions of a query say of the key.
+/// A query's conditions, arranged by key attribute.
 struct KeyPart<'q> {
     /// The values of the partition key, then those of the first attributes of the sort key.
     equal: Vec<KeyValue>,
@@ -31,7 +31,7 @@ struct KeyPart<'q> {
 /// The range of a query.
 ///
 /// # Errors
-/// Conditions that do not suit the key, values of other types, a start key outside the range.
+/// Conditions that do not match the key, values of other types, a start key outside the range.
 pub fn query_range(source: &Source<'_>, query: &Query) -> Result<KeyRange, ApiError> {
     let part = key_part(source, &query.conditions)?;
     let (mut lower, mut upper) = part.range(source)?;
@@ -138,8 +138,8 @@ fn check_single(partition: &KeyAttribute, conditions: &[KeyCondition]) -> Result
     }
 }
 
-/// The same for keys of several attributes: there must be a value for each of the partition key, and for each of the sort key
-/// before the last one that has a condition.
+/// Checks a multi-attribute key: each partition key attribute needs a value, as does each sort key attribute before the
+/// last constrained one.
 fn check_several(
     partition: &[KeyAttribute],
     sort: &[KeyAttribute],
@@ -179,7 +179,7 @@ fn check_several(
 }
 
 impl KeyPart<'_> {
-    /// Several attributes together may be as long as one.
+    /// The key length limit applies to all of its attributes together.
     fn check_lengths(&self, source: &Source<'_>) -> Result<(), ApiError> {
         let Some(Index::Global(index)) = source.index() else { return Ok(()) };
         let (partition, sort) = self.equal.split_at(index.key.partition.len());
@@ -194,7 +194,7 @@ impl KeyPart<'_> {
         Ok(())
     }
 
-    /// The least key that fits, and the least one behind all that do.
+    /// The inclusive lower and exclusive upper bound of matching keys.
     fn range(&self, source: &Source<'_>) -> Result<(Vec<u8>, Vec<u8>), ApiError> {
         let first = source.prefix(&self.equal);
         let end = behind(&first);
@@ -206,7 +206,7 @@ impl KeyPart<'_> {
         };
         let at = |value: &AttributeValue| with(value).map(|values| source.prefix(&values));
         Ok(match comparison {
-            // Its value stands among those that are equal.
+            // Its value is already among the equalities.
             KeyComparison::Equal(_) => (first, end),
             KeyComparison::Less(value) => (first, at(value)?),
             KeyComparison::LessOrEqual(value) => (first, behind(&at(value)?)),
@@ -242,13 +242,13 @@ fn key_value(attribute: &KeyAttribute, value: &AttributeValue, is_sort: bool) ->
     Ok(key)
 }
 
-/// The least key behind `key`.
+/// The smallest key greater than `key`.
 fn after(mut key: Vec<u8>) -> Vec<u8> {
     key.push(0);
     key
 }
 
-/// The least key behind all that begin with `prefix`.
+/// The smallest key greater than all that start with `prefix`.
 fn behind(prefix: &[u8]) -> Vec<u8> {
     successor(prefix).expect("a key's prefix holds an index id or a type tag, which can rise")
 }

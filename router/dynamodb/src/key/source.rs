@@ -1,4 +1,4 @@
-//! What Query and Scan read: a table, or one of its indexes, with the keys by which it is sorted.
+//! The source of a Query or Scan: a table or index, and its key schema.
 
 use super::check_length;
 use crate::error::ApiError;
@@ -13,15 +13,15 @@ use evenkeel_model::{Attributes, ItemView, KeyAttribute, KeyValue};
 use std::collections::BTreeSet;
 use std::slice;
 
-/// The fault of a start key that has other attributes than it must, or other types.
+/// The error for a start key with wrong attributes or types.
 const INVALID_START: &str = "The provided starting key is invalid";
 
 /// An index of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Index<'a> {
-    /// One whose rows stand beside the items.
+    /// A local index, stored with the items.
     Local(&'a LocalIndex),
-    /// One with a table of its own, which is hidden.
+    /// A global index, stored in a hidden table.
     Global(&'a GlobalIndex),
 }
 
@@ -33,7 +33,7 @@ impl<'a> Index<'a> {
         local.or_else(global)
     }
 
-    /// Those that change with the items of a table.
+    /// The indexes that writes to the table update.
     pub fn written(table: &'a TableRow) -> impl Iterator<Item = Index<'a>> {
         table.duties.local.iter().map(Index::Local).chain(table.duties.followed().map(Index::Global))
     }
@@ -47,23 +47,23 @@ impl<'a> Index<'a> {
     }
 }
 
-/// The key attributes of an item's row in an index, and what that holds of the item, encoded.
+/// An index row's key values and encoded projection.
 pub(crate) type IndexRow = (Vec<KeyValue>, Vec<u8>);
 
-/// What a request for many items reads.
+/// The table or index that a Query or Scan reads.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
     table: &'a TableRow,
     index: Option<Index<'a>>,
 }
 
-/// The answer to a request that names an index which is not there, or not yet.
+/// The error for an index that does not exist, or not yet.
 pub fn no_such_index(name: &str) -> ApiError {
     ApiError::validation(format!("The table does not have the specified index: {name}"))
 }
 
 impl<'a> Source<'a> {
-    /// What a request for a page reads.
+    /// Resolves the source of a page request.
     ///
     /// # Errors
     /// An index that cannot be read, or not in this way.
@@ -119,8 +119,7 @@ impl<'a> Source<'a> {
         self.partition().iter().chain(self.sort()).any(|key| key.name == name)
     }
 
-    /// The attributes that make the key of a row, in the order in which their values stand there: those of an index come
-    /// before those of its table. One may be there twice.
+    /// The attributes of a row key in encoded order: the index's, then the table's. An attribute may appear twice.
     fn row_attributes(&self) -> Vec<&'a KeyAttribute> {
         let schema = &self.table.schema;
         let mut attributes: Vec<&KeyAttribute> = self.partition().iter().chain(self.sort()).collect();
@@ -133,7 +132,7 @@ impl<'a> Source<'a> {
         attributes
     }
 
-    /// The attributes in the encoded key of a row: the next page begins behind them.
+    /// Decodes a row key into the next page's exclusive start key.
     pub fn place_of(&self, key: &[u8]) -> Option<Attributes> {
         let (attributes, values) = (self.row_attributes(), row_values(key)?);
         let is_whole = attributes.len() == values.len();
@@ -142,7 +141,7 @@ impl<'a> Source<'a> {
         is_whole.then(|| pairs.collect())
     }
 
-    /// The values of a start key, as they stand in the key of a row.
+    /// A start key's values, in row key order.
     ///
     /// # Errors
     /// Attributes that are not exactly those of the row's key, an empty value, or one that is too long.
@@ -172,8 +171,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// What the encoded keys of all rows with these values begin with: all values of the partition key, then the first ones
-    /// of the sort key.
+    /// The encoded key prefix for all partition key values and the leading sort key values.
     pub(super) fn prefix(&self, values: &[KeyValue]) -> Vec<u8> {
         match self.index {
             None => encode_key(&values[0], values.get(1)),
@@ -182,7 +180,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The same, where the last value is only the beginning of a string or binary.
+    /// The encoded key prefix when the last value is itself a string or binary prefix.
     pub(super) fn open_prefix(&self, values: &[KeyValue]) -> Vec<u8> {
         match self.index {
             None => sort_prefix(&values[0], &values[1]),
@@ -191,7 +189,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The attributes that an index holds; nothing for all of them.
+    /// The projected attributes; `None` for all.
     fn held(&self) -> Option<BTreeSet<&'a str>> {
         let projection = match self.index? {
             Index::Local(index) => &index.projection,
@@ -200,7 +198,7 @@ impl<'a> Source<'a> {
         projected(projection, self.row_attributes().into_iter().map(|key| key.name.as_str()))
     }
 
-    /// The row of an item; nothing if it has none in the index.
+    /// The row of an item; `None` if it has none in the index.
     pub(crate) fn row_of(&self, item: &ItemView<'_>) -> Option<IndexRow> {
         let values = match self.index? {
             Index::Local(index) => vec![index.sort.value_for(&index.name, item).ok()??],
@@ -209,10 +207,10 @@ impl<'a> Source<'a> {
         Some((values, project(item, self.held().as_ref())))
     }
 
-    /// Whether the answer to a request needs the items of the table, and not only what the index holds of them.
+    /// Whether a request needs base table items, beyond the index's projection.
     ///
     /// # Errors
-    /// DynamoDB's texts, if the index is a global one: nobody fetches items for it.
+    /// DynamoDB's messages if the index is global, since it cannot fetch them.
     pub fn needs_items(&self, page: &ReadPage) -> Result<bool, ApiError> {
         let (Some(index), Some(held)) = (self.index, self.held()) else { return Ok(false) };
         let wanted = page.projection.iter().flat_map(roots);
@@ -231,11 +229,10 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Checks the filter of a query. `what` is the filter's name in the text for key attributes, which belong in the key
-    /// condition.
+    /// Validates a query filter. `what` names it in the error for key attributes, which belong in the key condition.
     ///
     /// # Errors
-    /// DynamoDB's texts, with the attributes.
+    /// DynamoDB's messages, with the attributes.
     pub(crate) fn check_query_filter(&self, filter: &Condition, what: &str) -> Result<(), ApiError> {
         if let Some(name) = filter.paths().map(Path::root).find(|name| self.has_key(name)) {
             return Err(ApiError::validation(format!(
@@ -254,10 +251,10 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Checks that the filter of a scan does not look into key attributes, which hold no other values.
+    /// Checks that a scan filter has no paths into key attributes, which are scalars.
     ///
     /// # Errors
-    /// DynamoDB's text, with the attribute.
+    /// DynamoDB's message, with the attribute.
     pub(crate) fn check_scan_filter(&self, filter: &Condition) -> Result<(), ApiError> {
         match filter.paths().find(|path| path.steps().len() > 1 && self.has_key(path.root())) {
             None => Ok(()),
@@ -269,7 +266,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// The attributes of which a projection wants something.
+/// The top-level attributes of a projection.
 fn roots(projection: &Projection) -> impl Iterator<Item = &str> {
     projection.parts.iter().filter_map(|(step, _)| match step {
         Step::Name(name) => Some(name.as_str()),

@@ -1,4 +1,4 @@
-//! Conditions: what stands behind WHERE.
+//! WHERE conditions.
 //!
 //! ```text
 //! condition := and { OR and }          and := not { AND not }          not := { NOT } comparison
@@ -14,7 +14,7 @@ use crate::expression::operators::{self, TESTS, comparator, constant, operand_co
 use evenkeel_expression::{Condition, Logic, Operand, Test};
 use evenkeel_model::AttributeValue;
 
-/// Names of types behind IS, and those that DynamoDB has for them.
+/// The type names after IS, and their DynamoDB equivalents.
 const TYPES: [(&str, &str); 9] = [
     ("NULL", "NULL"),
     ("BOOLEAN", "BOOL"),
@@ -27,21 +27,21 @@ const TYPES: [(&str, &str); 9] = [
     ("LIST", "L"),
 ];
 
-/// A condition, in the form in which it is written.
+/// The syntax tree of a condition.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Where {
-    /// A question to the item.
+    /// A predicate on the item.
     Test(Test),
-    /// What must not hold.
+    /// A negation.
     Not(Box<Where>),
-    /// What must hold together; at least one.
+    /// A non-empty conjunction.
     And(Vec<Where>),
-    /// What must hold in part; at least one.
+    /// A non-empty disjunction.
     Or(Vec<Where>),
 }
 
 impl Where {
-    /// The parts that must hold together.
+    /// The conjuncts.
     pub fn terms(&self) -> Vec<&Where> {
         match self {
             Where::And(parts) => parts.iter().flat_map(Where::terms).collect(),
@@ -49,7 +49,7 @@ impl Where {
         }
     }
 
-    /// The same as a program.
+    /// Compiles the condition.
     pub fn to_condition(&self) -> Condition {
         let mut condition = Condition::default();
         self.append_to(&mut condition);
@@ -75,7 +75,7 @@ impl Where {
     }
 }
 
-/// What stands between two operators.
+/// A parsed subexpression.
 enum Found {
     Operand(Operand),
     Condition(Where),
@@ -87,7 +87,7 @@ pub fn condition(parser: &mut Parser<'_>) -> Result<Where, Fault> {
     Ok(truth(parser, found, "WHERE clause must contain an expression that resolves to a boolean"))
 }
 
-/// What was found, if it is true or false. Otherwise `fault` is noted.
+/// Returns a boolean subexpression; otherwise records `fault`.
 fn truth(parser: &mut Parser<'_>, found: Found, fault: &str) -> Where {
     match found {
         Found::Condition(condition) => condition,
@@ -106,7 +106,7 @@ fn and(parser: &mut Parser<'_>) -> Result<Found, Fault> {
     combined(parser, "AND", not, Where::And)
 }
 
-/// Parts with this word between them.
+/// Parses terms joined by this keyword.
 fn combined(
     parser: &mut Parser<'_>,
     word: &str,
@@ -163,7 +163,7 @@ fn comparison(parser: &mut Parser<'_>) -> Result<Found, Fault> {
     } else if parser.accept_word("IS") {
         return is(parser, first).map(Found::Condition);
     } else {
-        // The expression language has one sign only for this.
+        // The expression language has only one spelling of this operator.
         let symbol = parser.peek().map_or("", |token| if token.text == "!=" { "<>" } else { token.text });
         let Some(comparator) = comparator(symbol) else {
             return check_operator(parser).map(|()| Found::Operand(first));
@@ -190,7 +190,7 @@ fn compared(parser: &mut Parser<'_>, condition: Where) -> Result<Where, Fault> {
     Ok(negated(condition, is_true != is_equal))
 }
 
-/// Refuses operators that stand behind an operand, but in no condition.
+/// Rejects infix operators that conditions do not support.
 fn check_operator(parser: &Parser<'_>) -> Result<(), Fault> {
     let is_one =
         |token: &Token<'_>| ["+", "-", "*", "/", "%", "||"].contains(&token.text) || token.is_word("LIKE");

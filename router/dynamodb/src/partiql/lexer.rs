@@ -1,6 +1,6 @@
 //! The tokens of a statement.
 
-/// What a token is.
+/// The token kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A name, a keyword or a function.
@@ -15,29 +15,29 @@ pub enum Kind {
     Symbol,
 }
 
-/// A token and where it stands.
+/// A token and its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token<'a> {
     pub kind: Kind,
     pub text: &'a str,
-    /// Bytes before it.
+    /// Its byte offset.
     pub start: usize,
 }
 
 impl Token<'_> {
-    /// Whether it is this word, in capitals or not.
+    /// Whether it is this word, ignoring case.
     pub fn is_word(&self, word: &str) -> bool {
         self.kind == Kind::Word && self.text.eq_ignore_ascii_case(word)
     }
 
-    /// What stands between its quotes; a quote is written twice there.
+    /// The text between its quotes, with doubled quotes unescaped.
     pub fn unquoted(&self) -> String {
         let (quote, rest) = self.text.split_at(1);
         rest[..rest.len() - 1].replace(&quote.repeat(2), quote)
     }
 }
 
-/// Cuts a statement into tokens; yields nothing if a part of it is none, such as a text without its end.
+/// Tokenizes a statement. Returns `None` on a lexical error, such as an unterminated string.
 pub fn tokens(source: &str) -> Option<Vec<Token<'_>>> {
     let mut tokens = Vec::new();
     let mut rest = behind_blanks(source)?;
@@ -49,7 +49,7 @@ pub fn tokens(source: &str) -> Option<Vec<Token<'_>>> {
     Some(tokens)
 }
 
-/// What follows blanks and comments.
+/// Skips whitespace and comments.
 fn behind_blanks(mut rest: &str) -> Option<&str> {
     loop {
         rest = rest.trim_start();
@@ -107,7 +107,7 @@ fn number(rest: &str) -> Option<usize> {
         let sign = end + 1;
         end = sign + usize::from(rest[sign..].starts_with(['+', '-']));
         end += digits(end);
-        // The service has 32 bits for the exponent, and for the decimals less the exponent.
+        // DynamoDB limits the exponent and the scale (decimals minus exponent) to 32 bits.
         let exponent: i32 = rest[sign..end].parse().ok()?;
         i32::try_from(decimals).ok()?.checked_sub(exponent)?;
     }

@@ -1,13 +1,13 @@
-//! NextToken: where the next page of a SELECT begins.
+//! NextToken: where the next page of a SELECT starts.
 //!
 //! | bytes | |
 //! |---:|---|
 //! | 1 | version |
 //! | 8 | hash of the statement and its parameters, little-endian |
-//! | 2 | number of the read, little-endian |
-//! | … | the key that the page begins behind, as an item; nothing if the read has not begun |
+//! | 2 | index of the read, little-endian |
+//! | … | the exclusive start key, as an item; empty if the read has not started |
 //!
-//! All of it as base64.
+//! The token is base64-encoded.
 
 use crate::error::ApiError;
 use base64::Engine as _;
@@ -17,12 +17,12 @@ use xxhash_rust::xxh3::Xxh3;
 
 const VERSION: u8 = 1;
 
-/// A place in what a SELECT reads.
+/// A position in a SELECT's reads.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Position {
-    /// Which of the reads it is in.
+    /// The index of the read.
     pub read: usize,
-    /// The key that it is behind, if the read has begun.
+    /// The exclusive start key, if the read has started.
     pub start: Option<Attributes>,
 }
 

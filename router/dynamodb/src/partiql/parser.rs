@@ -1,8 +1,6 @@
-//! What all parts of a statement have in common: tokens in order, names, paths, parameters, and how faults are
-//! reported.
+//! The shared statement parser: tokens, names, paths, parameters and error reporting.
 //!
-//! A fault of the grammar is reported whatever else is wrong. A fault of meaning is noted where it is found, and the
-//! first one is reported if the grammar is right.
+//! Syntax errors take precedence. The first semantic error is recorded, and reported if the syntax is valid.
 
 use super::lexer::{Kind, Token, tokens};
 use crate::expression::InClause;
@@ -11,24 +9,24 @@ use evenkeel_expression::{OPERATORS_MAX, Path, Step};
 use evenkeel_model::AttributeValue;
 use evenkeel_model::limits::NESTING_LEVELS_READ_MAX;
 
-/// What is wrong with a statement, in DynamoDB's words.
+/// An error message, worded like DynamoDB's.
 pub type Fault = String;
 
-/// Most brackets around conditions and operands that are open at once: reading them takes stack.
+/// Maximum bracket depth in conditions and operands, to bound stack use.
 const OPEN_BRACKETS_MAX: usize = 100;
 
-/// Words that are no names unless they stand in quotes, because a statement may go on with them.
+/// Keywords that can continue a statement, and so must be quoted to be names.
 const KEYWORDS: &str = "SELECT FROM WHERE ORDER BY ASC DESC GROUP HAVING LIMIT INSERT INTO VALUE UPDATE SET REMOVE \
                         DELETE RETURNING AS NOT TRUE FALSE NULL MISSING";
-/// The same of words that stand between operands.
+/// Infix keywords, which must also be quoted.
 const INFIX: &str = "AND OR IN IS BETWEEN LIKE";
 
-/// What is said of tokens behind a whole statement.
+/// The error for trailing tokens.
 pub const LEFT_OVER: &str = "Unexpected token after expression";
 
 const PARAMETER_COUNT: &str = "Number of parameters in request and statement don't match.";
 
-/// The fault that a text is no statement.
+/// The error for a malformed statement.
 pub fn malformed(detail: &str) -> Fault {
     format!("Statement wasn't well formed, can't be processed: {detail}")
 }
@@ -38,14 +36,14 @@ pub struct Parser<'a> {
     tokens: Vec<Token<'a>>,
     at: usize,
     parameters: &'a [AttributeValue],
-    /// How many of the parameters were put in their places.
+    /// The number of parameters bound so far.
     taken: usize,
     operators: usize,
     open_brackets: usize,
     noted: Option<Fault>,
 }
 
-/// Reads a whole statement by `body`.
+/// Parses a complete statement with `body`.
 pub fn parse<T>(
     source: &str,
     parameters: &[AttributeValue],
@@ -81,7 +79,7 @@ impl<'a> Parser<'a> {
         self.at += 1;
     }
 
-    /// The fault that the next token does not belong here.
+    /// The error for an unexpected next token.
     pub fn unexpected(&self) -> Fault {
         malformed(match self.peek() {
             Some(token) if is_one_of(&token, INFIX) || comparator(token.text).is_some() => {
@@ -92,7 +90,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Keeps a fault of meaning for the end, unless there is one already.
+    /// Defers a semantic error, unless one is already recorded.
     pub fn note(&mut self, fault: impl Into<Fault>) {
         if self.noted.is_none() {
             self.noted = Some(fault.into());
@@ -122,7 +120,7 @@ impl<'a> Parser<'a> {
         }))
     }
 
-    /// Whether these words stand here, one behind the other.
+    /// Whether the next tokens are these words.
     pub fn is_words(&self, words: &[&str]) -> bool {
         let found = self.tokens.iter().skip(self.at);
         found.zip(words).filter(|(token, word)| token.is_word(word)).count() == words.len()
@@ -138,7 +136,7 @@ impl<'a> Parser<'a> {
         self.accept_words(&[word])
     }
 
-    /// Elements with commas between them, up to the symbol that closes them.
+    /// Parses a comma-separated list up to its closing symbol.
     pub fn list<T>(
         &mut self,
         close: &str,
@@ -156,7 +154,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Reads what stands in the round brackets that open here, with the one that closes them.
+    /// Parses a parenthesized construct, including both parentheses.
     pub fn in_brackets<T>(&mut self, inside: impl FnOnce(&mut Self) -> Result<T, Fault>) -> Result<T, Fault> {
         self.advance();
         self.open_brackets += 1;
@@ -178,7 +176,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Counts an operator behind which an operand must follow.
+    /// Counts an operator that requires a following operand.
     pub fn infix(&mut self) -> Result<(), Fault> {
         match self.peek() {
             Some(_) => self.operator(),
@@ -192,7 +190,7 @@ impl<'a> Parser<'a> {
         self.peek().filter(|token| is_open && token.kind == Kind::Word && !is_keyword(token))
     }
 
-    /// A name, if one stands here.
+    /// Parses a name, if one is next.
     pub fn name(&mut self) -> Option<String> {
         let token = self.peek()?;
         let name = match token.kind {
@@ -229,7 +227,7 @@ impl<'a> Parser<'a> {
         Ok(path)
     }
 
-    /// What stands in the square brackets of a path.
+    /// Parses a path subscript.
     fn step(&mut self) -> Result<Step, Fault> {
         let token = self.peek().ok_or_else(|| self.unexpected())?;
         match token.kind {
@@ -248,7 +246,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The parameter for the question mark that stands here.
+    /// Binds the next parameter to this question mark.
     pub fn parameter(&mut self) -> AttributeValue {
         self.advance();
         let parameter = self.parameters.get(self.taken).cloned();
@@ -259,7 +257,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Where a token stands, as DynamoDB says it: line, column and length.
+    /// A token's position in DynamoDB's format: line, column and length.
     pub fn position(&self, token: &Token<'_>) -> String {
         let before = &self.source[..token.start];
         let line = before.matches('\n').count() + 1;

@@ -1,6 +1,6 @@
-//! Where the items are for which a condition can hold, so that a SELECT reads no more than it must.
+//! Derives the key ranges that a condition can match, so that a SELECT reads no more than necessary.
 //!
-//! A place is never too small, but it may be too large: the condition is still asked of each item that is found there.
+//! Ranges may be too wide but never too narrow; the condition is still evaluated on each item.
 
 use super::condition::Where;
 use super::parser::Fault;
@@ -9,20 +9,19 @@ use evenkeel_expression::{Comparator, Test};
 use evenkeel_model::{AttributeValue, KeyAttribute, KeySchema};
 use std::cmp::Ordering;
 
-/// Most places that are looked at for one condition. If there are more, they are joined.
+/// Maximum ranges per condition; more are merged.
 const PLACES_MAX: usize = 100;
 
-/// Consecutive items.
+/// A key range.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Place {
-    /// The value of their partition key, or any.
+    /// The partition key; `None` for any.
     pub partition: Option<AttributeValue>,
-    /// What their sort key is like, if that matters.
+    /// The sort key condition, if any.
     pub sort: Option<KeyComparison>,
 }
 
-/// The places of all items for which a condition can hold; no item is in two of them. Nothing if that may be any
-/// partition key.
+/// Disjoint ranges that cover all matching items; `None` if the partition key is unconstrained.
 ///
 /// # Errors
 /// A key attribute is compared with a value of another type.
@@ -32,7 +31,7 @@ pub fn places(condition: &Where, keys: &KeySchema) -> Result<Option<Vec<Place>>,
     Ok(is_known.then(|| apart(&found)))
 }
 
-/// The order of places: by their partition keys, then by their sort keys, each from the end if that is said.
+/// Orders ranges by partition key, then sort key, each optionally descending.
 pub fn order(one: &Place, other: &Place, [from_end, sort_from_end]: [bool; 2]) -> Ordering {
     let by = |one: Option<&AttributeValue>, other: Option<&AttributeValue>, from_end: bool| {
         let order = one.zip(other).and_then(|(one, other)| one.order(other)).unwrap_or(Ordering::Equal);
@@ -51,7 +50,7 @@ impl Place {
         }
     }
 
-    /// Where two places overlap, if they may.
+    /// The intersection of two ranges, if they can overlap.
     fn within(&self, other: &Place) -> Option<Place> {
         if self.partition.as_ref().zip(other.partition.as_ref()).is_some_and(|(one, other)| one != other) {
             return None;
@@ -64,7 +63,7 @@ impl Place {
     }
 }
 
-/// A comparison that holds where both of these do, and maybe elsewhere.
+/// A comparison that covers at least the intersection of both.
 fn narrower(one: &KeyComparison, other: &KeyComparison) -> KeyComparison {
     use KeyComparison::{Between, Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
     match (one, other) {
@@ -101,7 +100,7 @@ fn reach(condition: &Where, keys: &KeySchema) -> Result<Vec<Place>, Fault> {
     }
 }
 
-/// Places of which any will do.
+/// The union of ranges.
 fn joined(places: Vec<Place>) -> Vec<Place> {
     match places.len() > PLACES_MAX || places.contains(&Place::default()) {
         true => anywhere(),
@@ -111,7 +110,7 @@ fn joined(places: Vec<Place>) -> Vec<Place> {
 
 fn both(one: Vec<Place>, other: Vec<Place>) -> Vec<Place> {
     if one.len() * other.len() > PLACES_MAX {
-        // Without a partition key, a place is of no use by itself.
+        // A range without a partition key is useless on its own.
         return if one.iter().all(|place| place.partition.is_some()) { one } else { other };
     }
     one.iter().flat_map(|one| other.iter().filter_map(move |other| one.within(other))).collect()
@@ -166,7 +165,7 @@ pub fn check_type(key: &KeyAttribute, values: [&AttributeValue; 2]) -> Result<()
     Err(format!("Key attribute's data type should match its data type in table's schema: Key {name}"))
 }
 
-/// The same places, but several that may overlap are made one.
+/// Merges ranges that may overlap.
 fn apart(places: &[Place]) -> Vec<Place> {
     let mut apart: Vec<Place> = Vec::with_capacity(places.len());
     for place in places {

@@ -1,4 +1,4 @@
-//! The requests that statements become, once the key of their table is known.
+//! Plans statements into requests, given the table's key schema.
 
 use super::condition::Where;
 use super::next_token::Position;
@@ -17,34 +17,34 @@ use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::{Attributes, ItemError, ItemView, KeyAttribute, KeySchema};
 use std::ops::Deref;
 
-/// How a statement is carried out, and what its answer tells besides.
+/// A statement's execution and response options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StatementTerms {
-    /// Whether a read must see everything acknowledged.
+    /// Whether reads are strongly consistent.
     pub consistent: bool,
-    /// Whether a failed condition is to be answered with the item that failed it.
+    /// Whether a condition failure returns the current item.
     pub return_old_on_failure: bool,
-    /// Whether consumed capacity is wanted.
+    /// Whether to return consumed capacity.
     pub capacity: Capacity,
 }
 
-/// What a SELECT reads.
+/// The plan of a SELECT.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Selection {
-    /// The reads that find the items, one behind the other. They may find more.
+    /// The reads, in order. They may return non-matching items.
     pub reads: Vec<Read>,
-    /// What must hold for an item that was found, as a program.
+    /// The encoded filter for the items read.
     condition: Option<Vec<u8>>,
 }
 
 /// One read of a SELECT.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Read {
-    /// Of the item with one key.
+    /// A single item.
     Get(GetItem),
-    /// Of items with one partition key.
+    /// One partition key.
     Query(Query),
-    /// Of everything.
+    /// A full scan.
     Scan(Scan),
 }
 
@@ -67,7 +67,7 @@ impl Selection {
         fault.map_or(Ok(items), Err)
     }
 
-    /// The key that a page begins behind, unless it is behind a query that has found all it can.
+    /// The last key before a page; `None` if the page follows an exhausted query or scan.
     pub fn last_key<'a>(&'a self, page: &'a Position) -> Option<&'a Attributes> {
         page.start.as_ref().or_else(|| match self.reads.get(page.read.checked_sub(1)?)? {
             Read::Get(get) => Some(&get.key),
@@ -77,7 +77,7 @@ impl Selection {
 }
 
 impl Statement {
-    /// How the items that it returns are shown.
+    /// The projection of the returned items.
     pub fn shown(&self) -> Shown {
         match &self.verb {
             Verb::Select { columns: Some(columns), .. } => {
@@ -90,10 +90,10 @@ impl Statement {
         }
     }
 
-    /// What a SELECT reads.
+    /// Plans a SELECT.
     ///
     /// # Errors
-    /// DynamoDB's texts, for what does not suit the key of the table or of the index.
+    /// DynamoDB's messages if it does not match the table's or index's key schema.
     pub fn selection(&self, table: &TableRow, terms: StatementTerms) -> Result<Selection, ApiError> {
         let keys = self.keys(table, terms.consistent)?;
         let places = self.condition.as_ref().map_or(Ok(None), |condition| places(condition, &keys));
@@ -115,10 +115,10 @@ impl Statement {
         Ok(Selection { reads, condition })
     }
 
-    /// The read of one item that a SELECT must be in a batch or in a transaction.
+    /// Plans a SELECT in a batch or transaction, where it must read a single item.
     ///
     /// # Errors
-    /// DynamoDB's texts, if it is another one.
+    /// DynamoDB's messages for any other read.
     pub fn get(
         &self,
         table: &TableRow,
@@ -144,10 +144,10 @@ impl Statement {
         }
     }
 
-    /// The write that a statement is, or the check of an item.
+    /// Plans a write or condition check.
     ///
     /// # Errors
-    /// DynamoDB's texts, for what does not suit the key of the table.
+    /// DynamoDB's messages if it does not match the key schema.
     pub fn write(&self, table: &TableRow, terms: StatementTerms) -> Result<TransactWrite, ApiError> {
         let partition = &table.schema.partition.name;
         if let Verb::Insert(item) = &self.verb {
@@ -169,7 +169,7 @@ impl Statement {
                 TransactWrite::Update(UpdateItem { write, key, update: update.clone() })
             }
             Verb::Delete { returns } => {
-                // The condition is one on an item that is there; without one, nothing is left to do.
+                // The condition applies only to an existing item; otherwise this is a no-op.
                 let absent = Where::Test(Test::NotExists(path.clone()));
                 let condition = (!is_plain).then(|| Where::Or(vec![absent, Where::And(rest)]).to_condition());
                 TransactWrite::Delete(DeleteItem { write: self.request(terms, condition, *returns), key })
@@ -187,7 +187,7 @@ impl Statement {
         })
     }
 
-    /// The key by which items are found in the table or index that is read.
+    /// The key schema of the table or index being read.
     fn keys(&self, table: &TableRow, consistent: bool) -> Result<KeySchema, ApiError> {
         let Some(name) = &self.index else { return Ok(table.schema.clone()) };
         if let Some(index) = table.duties.local.iter().find(|index| index.name == *name) {
@@ -210,7 +210,7 @@ impl Statement {
         Err(ApiError::validation(refused))
     }
 
-    /// Whether ORDER BY asks for the items from the end: by their partition keys, and by their sort keys.
+    /// Whether ORDER BY is descending for the partition key and for the sort key.
     fn directions(&self, keys: &KeySchema, places: Option<&[Place]>) -> Result<[bool; 2], ApiError> {
         let Verb::Select { order, .. } = &self.verb else { return Ok([false; 2]) };
         let refused = |text: &str| Err(ApiError::validation(text));
@@ -239,7 +239,7 @@ impl Statement {
         Ok([partition, keys.sort.as_ref().and_then(asked)].map(|from_end| from_end.unwrap_or(false)))
     }
 
-    /// The part of the condition that is asked where the items are. Queries take no filter on attributes of the key.
+    /// The part of the condition pushed down to nodes. Query filters cannot use key attributes.
     fn filter(&self, keys: &KeySchema) -> Option<Condition> {
         let names_key = |term: &Where| term.to_condition().paths().any(|path| is_key(keys, path.root()));
         let terms = self.condition.iter().flat_map(Where::terms);
@@ -266,7 +266,7 @@ impl Statement {
         }
     }
 
-    /// The key that a statement names, and what else must hold; nothing if it does not name all of the key.
+    /// Splits the condition into the key and the remaining terms; `None` if the key is incomplete.
     fn keyed(&self, schema: &KeySchema) -> Result<Option<(Attributes, Vec<Where>)>, ApiError> {
         let (mut key, mut rest) = (Vec::new(), Vec::new());
         for term in self.condition.iter().flat_map(Where::terms) {
@@ -319,7 +319,7 @@ fn check_inserted(schema: &KeySchema, item: &Attributes) -> Result<(), ApiError>
     Ok(())
 }
 
-/// The read of one place. `page` is what all reads of the statement have in common.
+/// Plans the read of one range. `page` holds the options shared by all of the statement's reads.
 fn read(place: Place, keys: &KeySchema, page: &ReadPage, reverse: bool) -> Read {
     let partition = place.partition.map(|value| (&keys.partition, KeyComparison::Equal(value)));
     let conditions = partition.into_iter().chain(keys.sort.as_ref().zip(place.sort));

@@ -39,12 +39,12 @@ struct ListJson {
     client_request_token: Option<String>,
 }
 
-/// A statement, and how it is carried out.
+/// A statement with its options.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AskedStatement {
     /// The statement.
     pub statement: Statement,
-    /// How it is carried out.
+    /// Its options.
     pub terms: StatementTerms,
 }
 
@@ -59,7 +59,7 @@ impl Named for AskedStatement {
 }
 
 impl StatementJson {
-    /// Notes constraints that its members break; `path` is where the statement stands.
+    /// Records constraint violations; `path` locates the statement in the request.
     fn check(&self, constraints: &mut Constraints, path: &str) {
         let member = |name: &str| format!("{path}{name}");
         if let Some(text) = constraints.required(&member("statement"), self.statement.as_deref()) {
@@ -70,7 +70,7 @@ impl StatementJson {
         constraints.one_of(&member("returnValuesOnConditionCheckFailure"), on_failure, &["ALL_OLD", "NONE"]);
     }
 
-    /// Reads the statement; yields its parameters, too.
+    /// Parses the statement, and also returns its parameters.
     fn read(self, capacity: Capacity) -> Result<(AskedStatement, Vec<AttributeValue>), ApiError> {
         let parameters = self.parameters.unwrap_or_default();
         let parameters: Vec<AttributeValue> = parameters.into_iter().map(|parameter| parameter.0).collect();
@@ -88,12 +88,12 @@ impl StatementJson {
     }
 }
 
-/// Carries out one statement.
+/// Executes one statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExecuteStatement {
     /// The statement.
     pub asked: AskedStatement,
-    /// Most items that a page examines.
+    /// Maximum items evaluated per page.
     pub limit: Option<u32>,
     /// Where the page begins.
     pub from: Position,
@@ -137,12 +137,12 @@ impl Named for ExecuteStatement {
     }
 }
 
-/// Carries out several statements, each for itself.
+/// Executes several independent statements.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchExecuteStatement {
-    /// The statements, or why one cannot be read.
+    /// The statements, or their parse errors.
     pub statements: Vec<Result<AskedStatement, ApiError>>,
-    /// Whether consumed capacity is wanted.
+    /// Whether to return consumed capacity.
     pub capacity: Capacity,
 }
 
@@ -162,14 +162,14 @@ impl BatchExecuteStatement {
     }
 }
 
-/// Carries out several statements together or not at all.
+/// Executes several statements atomically.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExecuteTransaction {
     /// The statements.
     pub statements: Vec<AskedStatement>,
-    /// What the request is known by when it is repeated.
+    /// The idempotency token.
     pub token: Option<String>,
-    /// Whether consumed capacity is wanted.
+    /// Whether to return consumed capacity.
     pub capacity: Capacity,
 }
 
@@ -209,7 +209,7 @@ impl ExecuteTransaction {
     }
 }
 
-/// The fault of a statement that keeps a transaction from being tried.
+/// Wraps a statement error that prevents the transaction from starting.
 pub fn in_transaction(number: usize, mut error: ApiError) -> ApiError {
     error.message.insert_str(0, &format!("Validation failed in TransactStatements[{number}]: "));
     error
@@ -224,7 +224,7 @@ fn listed(
 ) -> Vec<StatementJson> {
     let list = constraints.required(path, list);
     if let Some(list) = &list {
-        // The service prints all the statements; here their number must do.
+        // DynamoDB prints all statements; this prints only their count.
         let printed = if list.is_empty() { "[]".to_owned() } else { format!("[{} statements]", list.len()) };
         check_length(constraints, path, &printed, list.len(), most);
     }
@@ -235,7 +235,7 @@ fn listed(
     list
 }
 
-/// Notes a member that is empty, or longer than `most`.
+/// Records a member that is empty or longer than `most`.
 fn check_length(constraints: &mut Constraints, path: &str, value: &str, length: usize, most: usize) {
     let bound = match length {
         0 => "greater than or equal to 1".to_owned(),

@@ -1,4 +1,4 @@
-//! Statements, as far as they can be read before their table is known.
+//! Statement parsing, independent of the table.
 
 use super::condition::{self, Where};
 use super::parser::{Fault, LEFT_OVER, Parser, malformed, parse};
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 const NAME_RULE: &str =
     "Table name should be within the length [3, 255] and only contain 'a-z', 'A-Z', '0-9', '-', '_', '.'.";
-/// What may stand behind RETURNING, before the star.
+/// The keywords between RETURNING and `*`.
 const RETURNING: [([&str; 2], ReturnValues); 4] = [
     (["ALL", "OLD"], ReturnValues::AllOld),
     (["ALL", "NEW"], ReturnValues::AllNew),
@@ -23,14 +23,14 @@ const RETURNING: [([&str; 2], ReturnValues); 4] = [
     (["MODIFIED", "NEW"], ReturnValues::UpdatedNew),
 ];
 
-/// A statement with its parameters in their places.
+/// A statement with its parameters bound.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Statement {
     /// The table that it is for.
     pub table: TableName,
     /// The index that is read.
     pub(super) index: Option<String>,
-    /// What stands behind WHERE.
+    /// The WHERE clause.
     pub(super) condition: Option<Where>,
     pub(super) verb: Verb,
 }
@@ -38,7 +38,7 @@ pub struct Statement {
 /// What a statement does.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Verb {
-    /// Reads items: these parts, or all of them, sorted by these attributes, the last ones first where that is said.
+    /// Reads items, with an optional projection and ordering.
     Select {
         columns: Option<Vec<Path>>,
         order: Vec<(String, bool)>,
@@ -56,10 +56,10 @@ pub(super) enum Verb {
 }
 
 impl Statement {
-    /// Reads a statement. `parameters` take the places of its question marks.
+    /// Parses a statement and binds `parameters` to its question marks.
     ///
     /// # Errors
-    /// DynamoDB's texts.
+    /// DynamoDB's messages.
     pub fn parse(source: &str, parameters: &[AttributeValue]) -> Result<Statement, ApiError> {
         parse(source, parameters, statement).map_err(ApiError::validation)
     }
@@ -74,7 +74,7 @@ impl Statement {
         matches!(self.verb, Verb::Insert(_) | Verb::Update { .. } | Verb::Delete { .. })
     }
 
-    /// The operation that takes the same right.
+    /// The operation that requires the same permission.
     pub fn operation(&self) -> Operation {
         match self.verb {
             Verb::Select { .. } => Operation::Query,
@@ -85,7 +85,7 @@ impl Statement {
         }
     }
 
-    /// Attributes among which the key is, if the statement names it, whatever the key of the table is.
+    /// Attributes that include the key if the statement specifies it, for any key schema.
     pub fn known_key(&self) -> Attributes {
         match (&self.verb, &self.condition) {
             (Verb::Insert(item), _) => item.clone(),
@@ -108,7 +108,7 @@ impl Named for Statement {
     }
 }
 
-/// The attribute and the value, if a condition is that the attribute has this value.
+/// The attribute and value of an equality condition.
 pub(super) fn equality(term: &Where) -> Option<(String, AttributeValue)> {
     let Where::Test(test) = term else { return None };
     let condition = key_condition(test.clone()).ok()?;
@@ -118,7 +118,7 @@ pub(super) fn equality(term: &Where) -> Option<(String, AttributeValue)> {
     }
 }
 
-/// What the value at a path is called in an answer: by its last name, with the indexes behind it.
+/// A path's name in a response: its last attribute name and any following indexes.
 pub(super) fn leaf(path: &Path) -> String {
     let mut leaf = String::new();
     for step in path.steps() {
@@ -176,7 +176,7 @@ fn statement(parser: &mut Parser<'_>) -> Result<Statement, Fault> {
     Err(malformed("Expected data manipulation"))
 }
 
-/// What stands behind SELECT.
+/// Parses the rest of a SELECT.
 fn select(parser: &mut Parser<'_>) -> Result<Statement, Fault> {
     let columns = columns(parser)?;
     if !parser.accept_word("FROM") {
@@ -225,7 +225,7 @@ fn refuse_alias(parser: &mut Parser<'_>) {
     }
 }
 
-/// The table, and the index, that a statement is for. It may not give them another name.
+/// Parses the target table and index. Aliases are not allowed.
 fn source(parser: &mut Parser<'_>, is_written: bool) -> Result<(TableName, Option<String>), Fault> {
     let found = path(parser, is_written)?;
     refuse_alias(parser);

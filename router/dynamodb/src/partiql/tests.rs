@@ -1,4 +1,4 @@
-//! Statements against the requests that say the same, and against the texts of their faults.
+//! Tests statements against equivalent requests and expected error messages.
 
 use super::{Read, Selection, Statement, StatementTerms};
 use crate::error::ApiError;

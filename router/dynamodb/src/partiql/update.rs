@@ -73,7 +73,7 @@ fn members(parser: &mut Parser<'_>, target: Path, function: &Token<'_>) -> Resul
             set @ (AttributeValue::Ss(_) | AttributeValue::Ns(_) | AttributeValue::Bs(_)),
         )) => set,
         _ => {
-            // The service names the place of the first one here, too.
+            // DynamoDB reports the first argument's position here too.
             parser.note(format!("The second argument to {name} must be a value with type SET at {first}"));
             AttributeValue::Null
         }

@@ -1,4 +1,4 @@
-//! Values as statements write them.
+//! PartiQL literals.
 //!
 //! ```text
 //! value := 'text' | [ + | - ] number | TRUE | FALSE | NULL | ? | [ value {, value} ] | { 'name': value {, …} }
@@ -18,9 +18,9 @@ use std::fmt::{self, Display, Formatter};
 const NOT_IN_SET: &str =
     "Unsupported data type in Bag. DynamoDB only supports either numbers or strings in bags";
 
-/// Where a value stands in the one that it is a part of.
+/// A value's path within its enclosing value.
 enum Place<'p> {
-    /// It is an item, whose attributes are each a value of their own.
+    /// An item, whose attributes are each top-level values.
     Item,
     Root,
     Entry(&'p Place<'p>, &'p str),
@@ -37,7 +37,7 @@ impl Display for Place<'_> {
     }
 }
 
-/// Whether a value stands here, and not a path or a function.
+/// Whether a value is next, as opposed to a path or function.
 pub fn is_value(parser: &Parser<'_>) -> bool {
     parser.peek().is_some_and(|token| match token.kind {
         Kind::Text | Kind::Number => true,
@@ -69,7 +69,7 @@ pub fn item(parser: &mut Parser<'_>) -> Result<Attributes, Fault> {
     }
 }
 
-/// Parameters may nest, too, so that the levels count only once they are in their places.
+/// Parameters can nest too, so depth is checked after binding.
 fn check_nesting<'v>(parser: &mut Parser<'_>, values: impl IntoIterator<Item = &'v AttributeValue>) {
     if !values.into_iter().all(AttributeValue::nesting_is_allowed) {
         parser.note(TOO_DEEP);

@@ -1,4 +1,4 @@
-//! Answers about backups.
+//! Backup responses.
 
 use super::indexes::{begin_index, write_key_schema, write_projection, write_time_to_live_of};
 use super::tables::{table_arn, table_uuid, write_on_demand, write_time};
@@ -7,17 +7,16 @@ use crate::job_arn::ArnKind;
 use evenkeel_model::Backup;
 use evenkeel_model::catalogue::{TableRow, Throughput};
 
-/// How a table is backed up all the time.
+/// A table's continuous backup status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContinuousBackups {
-    /// Whether that is possible at all.
+    /// Whether continuous backups are available.
     pub are_kept: bool,
-    /// For how many days it can be restored to any second; nothing while that is off.
+    /// The recovery period in days; `None` if point-in-time recovery is off.
     pub days: Option<u16>,
-    /// The first and the last time to which it can be restored, in milliseconds since the Unix epoch; nothing before there
-    /// is one.
+    /// The earliest and latest restorable time, in Unix milliseconds, once there is one.
     pub window: Option<(u64, u64)>,
-    /// Times between them to which it cannot: each from the last one before to the first one behind.
+    /// Gaps in that window, each bounded by the restorable times before and after it.
     pub gaps: Vec<(u64, u64)>,
 }
 
@@ -31,7 +30,7 @@ pub struct BackupDescription<'a> {
     pub table: &'a TableRow,
 }
 
-/// Writes the answer of DescribeContinuousBackups and UpdateContinuousBackups.
+/// Writes the response to DescribeContinuousBackups and UpdateContinuousBackups.
 pub fn write_continuous_backups(out: &mut Vec<u8>, backups: &ContinuousBackups) {
     let status = |is_on| if is_on { "ENABLED" } else { "DISABLED" };
     push(
@@ -46,7 +45,7 @@ pub fn write_continuous_backups(out: &mut Vec<u8>, backups: &ContinuousBackups) 
     if let Some(days) = backups.days {
         push(out, format_args!(",\"RecoveryPeriodInDays\":{days}"));
     }
-    // SDKs send times back in whole seconds, without the rest. So the first one must be whole.
+    // SDKs truncate times to seconds, so the earliest time must be a whole second.
     let window =
         backups.window.map(|(earliest_ms, latest_ms)| (earliest_ms.next_multiple_of(1000), latest_ms));
     if let Some((earliest_ms, latest_ms)) = window.filter(|(earliest_ms, latest_ms)| earliest_ms <= latest_ms)
@@ -74,14 +73,14 @@ fn write_times<const N: usize>(out: &mut Vec<u8>, times: [(&str, u64); N]) {
     }
 }
 
-/// Writes the answer of CreateBackup.
+/// Writes the response to CreateBackup.
 pub fn write_backup_details(out: &mut Vec<u8>, described: &BackupDescription<'_>) {
     out.extend_from_slice(b"{\"BackupDetails\":{");
     write_details(out, described, "AVAILABLE");
     out.extend_from_slice(b"}}");
 }
 
-/// Writes the answer of DescribeBackup, or of DeleteBackup for one that is gone.
+/// Writes the response to DescribeBackup, or to DeleteBackup.
 pub fn write_backup(out: &mut Vec<u8>, described: &BackupDescription<'_>, is_deleted: bool) {
     let BackupDescription { region, backup, table } = *described;
     out.extend_from_slice(b"{\"BackupDescription\":{\"BackupDetails\":{");
@@ -109,7 +108,7 @@ pub fn write_backup(out: &mut Vec<u8>, described: &BackupDescription<'_>, is_del
     out.extend_from_slice(b"}}}");
 }
 
-/// Writes the answer of ListBackups. `last` is the ARN of the last one if there may be more.
+/// Writes the response to ListBackups. `last` is the ARN of the last one if there may be more.
 pub fn write_backups(out: &mut Vec<u8>, backups: &[BackupDescription<'_>], last: Option<&str>) {
     out.extend_from_slice(b"{\"BackupSummaries\":");
     write_list(out, *b"[]", backups, |out, described| {
@@ -125,7 +124,7 @@ pub fn write_backups(out: &mut Vec<u8>, backups: &[BackupDescription<'_>], last:
     out.push(b'}');
 }
 
-/// Writes what a backup says of its table's identity.
+/// Writes the identity of a backup's source table.
 fn write_source(out: &mut Vec<u8>, region: &str, table: &TableRow) {
     let (arn, id) = (table_arn(region, &table.name), table_uuid(table));
     for (name, text) in
@@ -156,7 +155,7 @@ fn write_details(out: &mut Vec<u8>, described: &BackupDescription<'_>, status: &
     }
 }
 
-/// Writes what else a table had. A restored one has only its indexes.
+/// Writes the source table's features. A restore keeps only the indexes.
 fn write_features(out: &mut Vec<u8>, table: &TableRow) {
     let duties = &table.duties;
     if !duties.local.is_empty() {

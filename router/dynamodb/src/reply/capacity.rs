@@ -1,4 +1,4 @@
-//! What requests have used: capacity units of tables and their indexes.
+//! Consumed capacity of tables and indexes.
 
 use super::{member, push, write_list, write_string};
 use crate::key::{Index, IndexRow, Source};
@@ -12,34 +12,34 @@ const READ_UNIT_BYTES: u64 = 4096;
 /// Bytes of one write capacity unit.
 const WRITE_UNIT_BYTES: u64 = 1024;
 
-/// Capacity units that a read of this many bytes consumes, in halves.
+/// The half units consumed by a read of this size.
 pub fn read_half_units(bytes: u64, consistent: bool) -> u64 {
     bytes.div_ceil(READ_UNIT_BYTES).max(1) * if consistent { 2 } else { 1 }
 }
 
-/// Capacity units that a write consumes, in halves: it is charged on the larger of old and new item.
+/// The half units consumed by a write, charged on the larger of the old and new item.
 pub fn write_half_units(bytes: u64) -> u64 {
     bytes.div_ceil(WRITE_UNIT_BYTES).max(1) * 2
 }
 
-/// Capacity units that a request has used, in halves.
+/// A request's consumed capacity, in half units.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CapacityParts {
-    /// Those of the table itself.
+    /// On the table itself.
     pub table: u64,
-    /// Those of its local indexes, by their names.
+    /// By local index name.
     pub local: Vec<(String, u64)>,
-    /// Those of its global indexes, by their names.
+    /// By global index name.
     pub global: Vec<(String, u64)>,
 }
 
 impl CapacityParts {
-    /// Those of a request that has used no index.
+    /// The capacity of a request that used no index.
     pub fn of_table(half_units: u64) -> CapacityParts {
         CapacityParts { table: half_units, ..CapacityParts::default() }
     }
 
-    /// Those of reading an index, and of the items that were fetched for it.
+    /// The capacity of an index read and its fetches from the table.
     pub fn of_index(index: Index<'_>, half_units: u64, fetched: u64) -> CapacityParts {
         let used = vec![(index.name().to_owned(), half_units)];
         match index {
@@ -48,8 +48,8 @@ impl CapacityParts {
         }
     }
 
-    /// Those of a write that is charged by this size, and has left `new` in place of `old`. Indexes count only if both items
-    /// are known as they were stored.
+    /// The capacity of a write of this size that replaced `old` with `new`. Indexes count only if both stored items are
+    /// known.
     pub fn of_write(table: &TableRow, bytes: u64, old: Option<&[u8]>, new: Option<&[u8]>) -> CapacityParts {
         let mut parts = CapacityParts::of_table(write_half_units(bytes));
         if Index::written(table).next().is_none() {
@@ -71,7 +71,7 @@ impl CapacityParts {
         parts
     }
 
-    /// Adds those of another request for the same table.
+    /// Adds another request's capacity on the same table.
     pub fn add(&mut self, other: &CapacityParts) {
         self.table += other.table;
         for (list, more) in [(&mut self.local, &other.local), (&mut self.global, &other.global)] {
@@ -79,14 +79,14 @@ impl CapacityParts {
         }
     }
 
-    /// All of them.
+    /// The sum over the table and its indexes.
     pub fn total(&self) -> u64 {
         let indexes = self.local.iter().chain(&self.global);
         self.table + indexes.map(|(_, half_units)| half_units).sum::<u64>()
     }
 }
 
-/// An item that is stored whole.
+/// The stored item, if it is complete.
 fn known(stored: Option<&[u8]>) -> Option<ItemView<'_>> {
     ItemView::parse(stored?).ok()
 }
@@ -99,7 +99,7 @@ fn add_to(list: &mut Vec<(String, u64)>, index: &str, half_units: u64) {
     }
 }
 
-/// Capacity units that a change of an index's row consumes, in halves: a row with another key is another one.
+/// The half units of an index row change. A key change counts as a delete and a put.
 fn replaced(old: Option<IndexRow>, new: Option<IndexRow>) -> u64 {
     let units = |(_, row): &IndexRow| write_half_units(stored_item_bytes(row));
     match (old, new) {
@@ -109,14 +109,14 @@ fn replaced(old: Option<IndexRow>, new: Option<IndexRow>) -> u64 {
     }
 }
 
-/// Writes what was used of a table.
+/// Writes one table's consumed capacity.
 pub(super) fn write_capacity(out: &mut Vec<u8>, table: &str, capacity: Capacity, used: &CapacityParts) {
     write_parts(out, table, capacity, used, |out, units| {
         push(out, format_args!("\"CapacityUnits\":{units:?}"))
     });
 }
 
-/// The same, where `write` writes the members of each object that say how many units they were.
+/// Writes one table's consumed capacity, with `write` emitting each object's unit members.
 pub(super) fn write_parts(
     out: &mut Vec<u8>,
     table: &str,
@@ -150,7 +150,7 @@ pub(super) fn write_parts(
     out.push(b'}');
 }
 
-/// Writes what a request has used, if it wants to know that.
+/// Writes the consumed capacity, if requested.
 pub(super) fn consumed(out: &mut Vec<u8>, table: &str, capacity: Capacity, used: &CapacityParts) {
     if capacity != Capacity::None {
         member(out, "ConsumedCapacity");
@@ -158,7 +158,7 @@ pub(super) fn consumed(out: &mut Vec<u8>, table: &str, capacity: Capacity, used:
     }
 }
 
-/// The same for a request that may name several tables.
+/// Writes the consumed capacity of a multi-table request, if requested.
 pub(super) fn consumed_of_each<T: AsRef<str>>(
     out: &mut Vec<u8>,
     capacity: Capacity,

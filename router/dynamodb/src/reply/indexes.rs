@@ -1,4 +1,4 @@
-//! How answers describe indexes, streams and collections.
+//! Descriptions of indexes, streams and item collections.
 
 use super::tables::{table_arn, write_units, write_warm};
 use super::{member, push, write_list, write_model, write_string};
@@ -12,12 +12,12 @@ pub use evenkeel_model::time::time_text;
 /// Bytes of a GB in the sizes of collections.
 const GB: u64 = 1 << 30;
 
-/// What is known of a global index besides its definition.
+/// A global index's throughput and statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexFigures {
-    /// Its provisioned throughput, or nothing for on demand.
+    /// Its provisioned throughput, or `None` for on demand.
     pub throughput: Option<Throughput>,
-    /// The throughput that it is said to bear at once, if its table is there.
+    /// Its warm throughput, if its hidden table exists.
     pub warm: Option<Throughput>,
     /// How many items are in it.
     pub items: u64,
@@ -25,7 +25,7 @@ pub struct IndexFigures {
     pub bytes: u64,
 }
 
-/// How much data there is with one partition key, in a table with local indexes.
+/// The size of an item collection, in a table with local indexes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CollectionSize {
     /// The partition key.
@@ -90,7 +90,7 @@ fn write_global(
         IndexStatus::Deleting => ("DELETING", None),
     };
     push(out, format_args!(",\"IndexStatus\":\"{status}\""));
-    // An index that comes with its table has nothing to be filled with.
+    // An index created with its table needs no backfill.
     if let Some(is_filled) = is_filled.filter(|_| table.status != TableStatus::Creating) {
         push(out, format_args!(",\"Backfilling\":{is_filled}"));
     }
@@ -114,7 +114,7 @@ fn end_index(out: &mut Vec<u8>, region: &str, table: &str, index: &str, projecti
     push(out, format_args!(",\"IndexArn\":\"{arn}\"}}"));
 }
 
-/// Writes what an index holds.
+/// Writes an index's projection.
 pub(super) fn write_projection(out: &mut Vec<u8>, projection: &Projection) {
     push(out, format_args!(",\"Projection\":{{\"ProjectionType\":\"{}\"", projection.name()));
     if let Projection::Include(names) = projection {
@@ -160,7 +160,7 @@ pub(super) fn write_collection(out: &mut Vec<u8>, collection: &CollectionSize) {
     push(out, format_args!(",\"SizeEstimateRangeGB\":[{least}.0,{}.0]}}", least + 1));
 }
 
-/// Writes the member of an answer that has the sizes of collections by table, if there are any.
+/// Writes the item collection metrics by table, if any.
 pub fn write_collections(out: &mut Vec<u8>, collections: &[(&str, Vec<CollectionSize>)]) {
     if !collections.is_empty() {
         member(out, "ItemCollectionMetrics");
@@ -172,26 +172,26 @@ pub fn write_collections(out: &mut Vec<u8>, collections: &[(&str, Vec<Collection
     }
 }
 
-/// Writes the answer of UpdateTimeToLive.
+/// Writes the response to UpdateTimeToLive.
 pub fn write_expiry(out: &mut Vec<u8>, attribute: &str, is_on: bool) {
     out.extend_from_slice(b"{\"TimeToLiveSpecification\":{\"AttributeName\":");
     write_string(out, attribute);
     push(out, format_args!(",\"Enabled\":{is_on}}}}}"));
 }
 
-/// Writes the answer of DescribeTimeToLive.
+/// Writes the response to DescribeTimeToLive.
 pub fn write_time_to_live(out: &mut Vec<u8>, table: &TableRow) {
     out.extend_from_slice(b"{\"TimeToLiveDescription\":");
     write_time_to_live_of(out, table);
     out.push(b'}');
 }
 
-/// Writes whether items of a table expire.
+/// Writes a table's TTL status.
 pub(super) fn write_time_to_live_of(out: &mut Vec<u8>, table: &TableRow) {
     let duties = &table.duties;
     let is_told = duties.told >= duties.version || table.status == TableStatus::Creating;
     let status = match (&duties.expiry, is_told) {
-        // What partitions do not know yet may be something else. If it is this, their items only go a little later.
+        // A change not yet propagated to partitions may be unrelated to TTL. At worst, items expire slightly later.
         (Some(_), _) => "ENABLED",
         (None, true) => "DISABLED",
         (None, false) => "DISABLING",

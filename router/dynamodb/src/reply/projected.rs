@@ -1,17 +1,17 @@
-//! Writes parts of items without making another item: it walks the projection's tree and the item
-//! side by side. Missing parts are left out, and the wanted elements of a list move together.
+//! Writes projections without building a new item, by walking the projection tree and the item together. Missing parts
+//! are omitted, and selected list elements are compacted.
 
 use super::{write_string, write_value};
 use crate::expression::{Part, Projection};
 use evenkeel_expression::Step;
 use evenkeel_model::{ArchivedAttribute, ArchivedAttributeValue as Value};
 
-/// Whether any wanted part exists.
+/// Whether any projected part exists.
 pub fn any(entries: &[ArchivedAttribute], wanted: &Projection) -> bool {
     parts_of_entries(entries, wanted).next().is_some()
 }
 
-/// Writes what is wanted of the entries of an item or map, as a JSON object.
+/// Writes the projected entries of an item or map as a JSON object.
 pub fn write_entries(out: &mut Vec<u8>, entries: &[ArchivedAttribute], wanted: &Projection) {
     out.push(b'{');
     for (index, (entry, part)) in parts_of_entries(entries, wanted).enumerate() {

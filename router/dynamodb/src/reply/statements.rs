@@ -1,4 +1,4 @@
-//! Answers to statements of PartiQL.
+//! PartiQL responses.
 
 use super::{
     CapacityParts, begin_fault, consumed, consumed_of_each, member, projected, write_attributes, write_item,
@@ -11,13 +11,13 @@ use evenkeel_expression::{Path, Step};
 use evenkeel_model::{ArchivedAttributeValue as Value, Attributes, ItemError, ItemView};
 use std::ops::Deref;
 
-/// The text of INSERT for an item that is there.
+/// The message for an INSERT of an existing item.
 pub(super) const DUPLICATE_ITEM: &str = "Duplicate primary key exists in table";
 
-/// How the items of an answer are shown.
+/// The projection of a response's items.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Shown {
-    /// As they are.
+    /// Complete items.
     Whole,
     /// The values at these paths, each by a name of its own.
     Leaves(Vec<(String, Path)>),
@@ -25,26 +25,26 @@ pub enum Shown {
     Parts(Projection),
 }
 
-/// What a statement has used, as far as that is wanted.
+/// A statement's consumed capacity.
 pub struct StatementUsed<'a> {
-    /// Whether it is wanted.
+    /// The requested level of detail.
     pub capacity: Capacity,
     /// By table.
     pub tables: &'a [(String, CapacityParts)],
 }
 
-/// What became of one statement of a batch.
+/// The result of one statement in a batch.
 pub struct StatementDone<I> {
-    /// Its table, if it came so far that it was carried out there.
+    /// Its table, if the statement reached execution.
     pub table: Option<String>,
     /// The item that it returns, if there is one, or why it has failed.
     pub outcome: Result<Option<I>, ApiError>,
-    /// How the item is shown.
+    /// The item's projection.
     pub shown: Shown,
 }
 
 impl Shown {
-    /// Whether the item has any of what is shown, or is shown without it.
+    /// Whether the item appears in the response under this projection.
     pub(super) fn has_any(&self, item: &ItemView<'_>) -> bool {
         match self {
             Shown::Parts(parts) => projected::any(item.attributes(), parts),
@@ -83,7 +83,7 @@ fn value_at<'a>(item: &ItemView<'a>, path: &Path) -> Option<&'a Value> {
     Some(value)
 }
 
-/// Writes the answer of ExecuteStatement. `next` is the token of the next page, and the key that it begins behind.
+/// Writes the response to ExecuteStatement. `next` is the next page's token and exclusive start key.
 ///
 /// # Errors
 /// A stored item that is malformed.
@@ -113,7 +113,7 @@ pub fn write_statement<I: Deref<Target = [u8]>>(
     Ok(())
 }
 
-/// Writes the answer of BatchExecuteStatement.
+/// Writes the response to BatchExecuteStatement.
 ///
 /// # Errors
 /// A stored item that is malformed.
@@ -150,7 +150,7 @@ pub fn write_statements<I: Deref<Target = [u8]>>(
     Ok(())
 }
 
-/// The fault of one statement among others, with the item that has failed its condition.
+/// Writes one batch statement's error, with any item that failed its condition.
 fn write_fault(out: &mut Vec<u8>, error: &ApiError) {
     begin_fault(out, Some((error.kind, error.message.as_str())));
     if let Some(item) = &error.item {
@@ -160,7 +160,7 @@ fn write_fault(out: &mut Vec<u8>, error: &ApiError) {
     out.push(b'}');
 }
 
-/// The fault of INSERT for an item that is there.
+/// The error for an INSERT of an existing item.
 pub fn duplicate_item() -> ApiError {
     ApiError::new(ErrorKind::DuplicateItem, DUPLICATE_ITEM)
 }

@@ -1,4 +1,4 @@
-//! Answers about streams, and their records.
+//! Stream responses and records.
 
 use super::indexes::{label_of, stream_names, write_key_schema};
 use super::tables::write_time;
@@ -13,14 +13,14 @@ use evenkeel_model::{Attributes, ItemError, ItemView, KeySchema, PartitionId, Sl
 use std::ops::Deref;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// A shard, as answers describe it.
+/// A stream shard's description.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardDescription {
     /// Its id.
     pub id: String,
-    /// The id of the shard that it continues, if that has records.
+    /// The parent shard's ID, if the parent has records.
     pub parent: Option<String>,
-    /// Its records stand behind this slot.
+    /// Its records start after this slot.
     pub begins: Slot,
     /// The slot that ends it, if it has ended.
     pub ends: Option<Slot>,
@@ -32,15 +32,15 @@ pub struct StreamRecords<'a, I> {
     pub region: &'a str,
     /// The table.
     pub table: &'a TableRow,
-    /// The partition that has made them.
+    /// The partition that wrote them.
     pub partition: PartitionId,
-    /// The records with their turns, as they are stored.
+    /// The stored records with their feed positions.
     pub records: &'a [(Turn, I)],
-    /// The iterator behind them, if the shard goes on.
+    /// The next iterator, unless the shard has ended.
     pub next: Option<&'a str>,
 }
 
-/// The id of a shard by its partition, and by when its first record may have been made. Ids sort like these times.
+/// A shard ID, from its partition and earliest possible record time. IDs sort by that time.
 pub fn shard_id(began_ms: u64, partition: PartitionId) -> String {
     format!("shardId-{began_ms:020}-{:016x}", partition.0)
 }
@@ -65,7 +65,7 @@ fn write_names(out: &mut Vec<u8>, region: &str, table: &TableRow, stream: &Strea
     write_string(out, &table.name);
 }
 
-/// Writes the answer of ListStreams, from tables that have one.
+/// Writes the response to ListStreams, from tables that have one.
 pub fn write_streams(out: &mut Vec<u8>, region: &str, tables: &[TableRow], more: bool) {
     let mut streams = tables.iter().filter_map(|table| Some((table, table.duties.stream?)));
     out.extend_from_slice(b"{\"Streams\":");
@@ -81,7 +81,7 @@ pub fn write_streams(out: &mut Vec<u8>, region: &str, tables: &[TableRow], more:
     out.push(b'}');
 }
 
-/// Writes the answer of DescribeStream.
+/// Writes the response to DescribeStream.
 pub fn write_stream_description(
     out: &mut Vec<u8>,
     region: &str,
@@ -90,7 +90,7 @@ pub fn write_stream_description(
     shards: &[ShardDescription],
     more: bool,
 ) {
-    // The table may have got something else to do since it has the stream.
+    // Other table features may have changed since the stream was enabled.
     let status = match stream.is_on {
         true if table.duties.told >= stream.since => "ENABLED",
         true => "ENABLING",
@@ -126,7 +126,7 @@ fn write_shard(out: &mut Vec<u8>, ShardDescription { id, parent, begins, ends }:
     out.push(b'}');
 }
 
-/// Writes the answer of GetRecords.
+/// Writes the response to GetRecords.
 ///
 /// # Errors
 /// A stored record that is malformed.

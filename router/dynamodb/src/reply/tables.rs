@@ -1,4 +1,4 @@
-//! Answers of the operations on tables.
+//! Table operation responses.
 
 use super::indexes::{IndexFigures, write_indexes, write_key_schema, write_stream};
 use super::{ACCOUNT, member, push, write_list, write_string};
@@ -6,7 +6,7 @@ use crate::key::key_attributes;
 use evenkeel_model::catalogue::duties::IndexStatus;
 use evenkeel_model::catalogue::{Rates, TableRow, TableStatus, Throughput};
 
-/// Writes the answer of ListTables.
+/// Writes the response to ListTables.
 pub fn write_list_tables(out: &mut Vec<u8>, names: &[String], more: bool) {
     out.extend_from_slice(b"{\"TableNames\":");
     write_list(out, *b"[]", names, |out, name| write_string(out, name));
@@ -17,7 +17,7 @@ pub fn write_list_tables(out: &mut Vec<u8>, names: &[String], more: bool) {
     out.push(b'}');
 }
 
-/// A table, and what is known of it besides its row.
+/// A table's row and statistics.
 pub struct TableDescription<'a> {
     /// Its row.
     pub row: &'a TableRow,
@@ -25,7 +25,7 @@ pub struct TableDescription<'a> {
     pub items: u64,
     /// Their size, with their rows in local indexes.
     pub bytes: u64,
-    /// What is known of its global indexes, in their order.
+    /// The figures of its global indexes, in order.
     pub indexes: &'a [IndexFigures],
     /// What it was restored from.
     pub source: RestoreSource<'a>,
@@ -78,7 +78,8 @@ pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &Tabl
     push(out, format_args!(",\"DeletionProtectionEnabled\":{}}}}}", table.deletion_protection));
 }
 
-/// DynamoDB's name of a table's status. It is also one of its indexes: while one has no place yet, the table cannot be changed.
+/// A table's status in DynamoDB's terms. It also reflects indexes: the table cannot be changed while one is not yet
+/// placed.
 fn status_of(table: &TableRow) -> &'static str {
     let is_changing = table.duties.global.iter().any(|index| index.status == IndexStatus::Creating);
     match table.status {
@@ -92,7 +93,7 @@ pub(super) fn write_time(out: &mut Vec<u8>, ms: u64) {
     push(out, format_args!("{}.{:03}", ms / 1000, ms % 1000));
 }
 
-/// Writes provisioned throughput, which is 0 for what is on demand.
+/// Writes provisioned throughput; 0 for on demand.
 pub(super) fn write_units(out: &mut Vec<u8>, throughput: Option<Throughput>) {
     let Throughput { read_units, write_units } =
         throughput.unwrap_or(Throughput { read_units: 0, write_units: 0 });
@@ -104,7 +105,7 @@ pub(super) fn write_units(out: &mut Vec<u8>, throughput: Option<Throughput>) {
     );
 }
 
-/// Writes where the first items of a table come from, if it was restored.
+/// Writes the restore summary, if the table was restored.
 fn write_restored(out: &mut Vec<u8>, table: &TableRow, source: RestoreSource<'_>) {
     let Some(restored) = table.settings.restored else { return };
     let is_under_way = table.status == TableStatus::Creating;
@@ -141,7 +142,7 @@ fn write_settings(out: &mut Vec<u8>, table: &TableRow) {
     write_warm(out, table.warm(), status);
 }
 
-/// Writes the throughput that a table or an index is said to bear at once.
+/// Writes the warm throughput of a table or index.
 pub(super) fn write_warm(out: &mut Vec<u8>, warm: Throughput, status: &str) {
     let Throughput { read_units, write_units } = warm;
     push(
@@ -152,7 +153,7 @@ pub(super) fn write_warm(out: &mut Vec<u8>, warm: Throughput, status: &str) {
     );
 }
 
-/// Writes the most throughput that the owner of a table on demand allows, if there is a limit.
+/// Writes the maximum on-demand throughput, if set.
 pub(super) fn write_on_demand(out: &mut Vec<u8>, rates: Rates) {
     let Rates { read_units, write_units } = rates;
     if read_units.or(write_units).is_none() {
@@ -168,7 +169,7 @@ pub(super) fn write_on_demand(out: &mut Vec<u8>, rates: Rates) {
     out.push(b'}');
 }
 
-/// The table's id in the form of a UUID: its number, and when it was made.
+/// The table's UUID, derived from its ID and creation time.
 pub fn table_uuid(table: &TableRow) -> String {
     let made = table.created_ms;
     format!(
@@ -187,7 +188,7 @@ pub fn table_arn(region: &str, table: &str) -> String {
     format!("arn:aws:dynamodb:{region}:{ACCOUNT}:table/{path}")
 }
 
-/// Writes the answer of ListTagsOfResource.
+/// Writes the response to ListTagsOfResource.
 pub fn write_tags(out: &mut Vec<u8>, table: &TableRow) {
     out.extend_from_slice(b"{\"Tags\":");
     write_list(out, *b"[]", &table.tags, |out, (key, value)| {
@@ -200,7 +201,7 @@ pub fn write_tags(out: &mut Vec<u8>, table: &TableRow) {
     out.push(b'}');
 }
 
-/// Writes the answer of DescribeLimits: what the service grants a new account.
+/// Writes the response to DescribeLimits: what the service grants a new account.
 pub fn write_limits(out: &mut Vec<u8>) {
     push(
         out,
@@ -210,7 +211,7 @@ pub fn write_limits(out: &mut Vec<u8>) {
     );
 }
 
-/// Writes the answer of DescribeEndpoints: the address that this request was sent to.
+/// Writes the response to DescribeEndpoints: the address that this request was sent to.
 pub fn write_endpoints(out: &mut Vec<u8>, address: &str) {
     out.extend_from_slice(b"{\"Endpoints\":[{\"Address\":");
     write_string(out, address);

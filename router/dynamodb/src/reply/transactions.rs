@@ -1,4 +1,4 @@
-//! Answers of transactions, and the reasons of those that are not carried out.
+//! Transaction responses and cancellation reasons.
 
 use super::{
     CapacityParts, CollectionSize, DUPLICATE_ITEM, Shown, member, push, write_attributes, write_collections,
@@ -9,33 +9,33 @@ use crate::request::Capacity;
 use evenkeel_model::{ItemError, ItemView};
 use std::ops::Deref;
 
-/// The code of an action that is not the reason.
+/// The code of an action that did not cause the cancellation.
 const NOTHING_WRONG: &str = "None";
 
-/// What has become of one action of a transaction that was not carried out.
+/// The cancellation reason of one action.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Cancellation<'a> {
     /// Nothing is wrong with it.
     #[default]
     None,
-    /// Its condition does not hold for the item that is there, which is shown if it was asked for.
+    /// Its condition failed; includes the current item if requested.
     ConditionFailed(Option<&'a [u8]>),
-    /// It inserts an item that is there, which is shown if it was asked for.
+    /// It inserts an existing item; includes that item if requested.
     Duplicate(Option<&'a [u8]>),
-    /// Another transaction is under way for its item.
+    /// Another transaction is in progress on its item.
     Conflict,
-    /// It breaks a rule, in these words.
+    /// A validation error with this message.
     Invalid(String),
-    /// The key of an index would be empty, in these words.
+    /// An index key would be empty; holds the message.
     EmptyIndexKey(String),
-    /// There would be too much data with its partition key.
+    /// The item collection would be too large.
     CollectionFull,
     /// It has the error that it would have alone, such as a throttle.
     Refused(ApiError),
 }
 
 impl Cancellation<'_> {
-    /// The type and the text of the error that the action would have alone, if anything is wrong with it.
+    /// The error type and message that the action would have on its own, if any.
     fn told(&self) -> Option<(ErrorKind, &str)> {
         Some(match self {
             Cancellation::None => return None,
@@ -59,7 +59,7 @@ impl Cancellation<'_> {
     }
 }
 
-/// The error of a transaction that is not carried out. There is one reason for each of its actions.
+/// The error of a cancelled transaction, with one reason per action.
 ///
 /// # Errors
 /// A stored item that is malformed.
@@ -105,7 +105,7 @@ fn write_reason(out: &mut Vec<u8>, reason: &Cancellation<'_>) -> Result<(), Item
     Ok(())
 }
 
-/// Begins what an answer says of one part of its request, by the type and the text of its error, if it has one.
+/// Starts the entry for one action or statement, with its error code and message, if any.
 pub(super) fn begin_fault(out: &mut Vec<u8>, error: Option<(ErrorKind, &str)>) {
     let code = error.map_or(NOTHING_WRONG, |(kind, _)| kind.code());
     push(out, format_args!("{{\"Code\":\"{code}\""));
@@ -115,8 +115,8 @@ pub(super) fn begin_fault(out: &mut Vec<u8>, error: Option<(ErrorKind, &str)>) {
     }
 }
 
-/// Writes the answer of TransactWriteItems: what it has used of each table, and the sizes of collections by table, if there
-/// are any to tell. A transaction that was carried out before is charged as reads, `before`.
+/// Writes the response to TransactWriteItems: consumed capacity and any collection sizes, by table. An idempotent
+/// replay (`before`) is charged as reads.
 pub fn write_transacted(
     out: &mut Vec<u8>,
     capacity: Capacity,
@@ -130,7 +130,7 @@ pub fn write_transacted(
     out.push(b'}');
 }
 
-/// Writes the answer of ExecuteTransaction to statements that write: they return nothing, and are charged alike.
+/// Writes the response to ExecuteTransaction for writes, which return no items and are charged like TransactWriteItems.
 pub fn write_transacted_statements(
     out: &mut Vec<u8>,
     capacity: Capacity,
@@ -146,7 +146,7 @@ fn units_of_writes(before: bool) -> &'static str {
     if before { "ReadCapacityUnits" } else { "WriteCapacityUnits" }
 }
 
-/// Writes what a transaction has used of each table. `units` is the member that names its kind of units.
+/// Writes a transaction's consumed capacity by table. `units` is the member name for its kind of units.
 fn write_used(out: &mut Vec<u8>, capacity: Capacity, units: &str, used: &[(String, CapacityParts)]) {
     if capacity == Capacity::None {
         return;
@@ -159,7 +159,7 @@ fn write_used(out: &mut Vec<u8>, capacity: Capacity, units: &str, used: &[(Strin
     });
 }
 
-/// Writes the answer of TransactGetItems, from what was found for each read, and how it is shown.
+/// Writes the response to TransactGetItems from each read's item and projection.
 ///
 /// # Errors
 /// A stored item that is malformed.

@@ -1,75 +1,75 @@
-//! Descriptions of exports and imports: what was asked for, and what has become of it.
+//! Export and import descriptions: request parameters and job state.
 
 use crate::request::Asked;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
-/// How far an export or import is.
+/// The status of an export or import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum JobStatus {
-    /// It is under way.
+    /// Running.
     InProgress,
     /// It is done.
     Completed,
-    /// It was given up.
+    /// It has failed.
     Failed,
 }
 
-/// A time in milliseconds since the Unix epoch. In descriptions it stands in seconds.
+/// A time in Unix milliseconds, serialized as seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(pub u64);
 
-/// Why an export or import was given up.
+/// Why an export or import failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Failure {
-    /// In a word, for programs.
+    /// A machine-readable code.
     pub failure_code: &'static str,
-    /// For people.
+    /// A readable message.
     pub failure_message: String,
 }
 
-/// What becomes of an export.
+/// The state of an export.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ExportState {
     /// Its ARN.
     pub export_arn: String,
-    /// How far it is.
+    /// Its status.
     pub export_status: JobStatus,
     /// When it began.
     pub start_time: Moment,
     /// When it ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_time: Option<Moment>,
-    /// The name of the file that describes it, once that is there.
+    /// The manifest's name, once it is written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub export_manifest: Option<String>,
     /// The table.
     pub table_arn: String,
     /// Its id.
     pub table_id: String,
-    /// As of when it is.
+    /// The point in time exported.
     pub export_time: Moment,
-    /// How items are written.
+    /// The file format.
     pub export_format: &'static str,
     /// Size of the items.
     pub billed_size_bytes: u64,
     /// How many there are.
     pub item_count: u64,
-    /// Why it was given up, if so.
+    /// The failure, if any.
     #[serde(flatten)]
     pub failure: Option<Failure>,
 }
 
-/// What becomes of an import.
+/// The state of an import.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImportState {
     /// Its ARN.
     pub import_arn: String,
-    /// How far it is.
+    /// Its status.
     pub import_status: JobStatus,
     /// When it began.
     pub start_time: Moment,
@@ -84,11 +84,11 @@ pub struct ImportState {
     pub processed_size_bytes: u64,
     /// Records that were read.
     pub processed_item_count: u64,
-    /// Records that are in the table.
+    /// Records imported.
     pub imported_item_count: u64,
-    /// Records that are not.
+    /// Records that could not be imported.
     pub error_count: u64,
-    /// Why it was given up, if so.
+    /// The failure, if any.
     #[serde(flatten)]
     pub failure: Option<Failure>,
 }
@@ -108,12 +108,12 @@ pub fn described(asked: &Asked, state: &impl Serialize) -> Map<String, Value> {
     description
 }
 
-/// Writes the answer that describes an export or import, as its member `name`.
+/// Writes a response with an export or import description as its member `name`.
 pub fn write_job(out: &mut Vec<u8>, name: &str, description: Map<String, Value>) {
     write_value(out, &json!({ name: description }));
 }
 
-/// Writes the answer of ListExports.
+/// Writes the response to ListExports.
 pub fn write_exports(out: &mut Vec<u8>, descriptions: &[Map<String, Value>], next: Option<String>) {
     let mut summaries = summaries(descriptions, &["ExportArn", "ExportStatus", "ExportType"]);
     for summary in &mut summaries {
@@ -122,7 +122,7 @@ pub fn write_exports(out: &mut Vec<u8>, descriptions: &[Map<String, Value>], nex
     write_listed(out, "ExportSummaries", summaries, next);
 }
 
-/// Writes the answer of ListImports.
+/// Writes the response to ListImports.
 pub fn write_imports(out: &mut Vec<u8>, descriptions: &[Map<String, Value>], next: Option<String>) {
     let members =
         ["ImportArn", "ImportStatus", "TableArn", "S3BucketSource", "InputFormat", "StartTime", "EndTime"];

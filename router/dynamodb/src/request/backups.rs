@@ -1,4 +1,4 @@
-//! Requests about backups: that a table can be restored to any second, and single backups.
+//! Requests for point-in-time recovery and on-demand backups.
 
 use super::Outcome;
 use crate::constraint::Constraints;
@@ -10,9 +10,9 @@ use evenkeel_model::{BackupKind, JobId};
 use serde::Deserialize;
 use std::ops::RangeInclusive;
 
-/// For how many days a table may be restored to any second.
+/// The allowed recovery period, in days.
 const DAYS: RangeInclusive<i64> = 1..=35;
-/// Backups of one answer.
+/// Maximum backups per response.
 const LISTED_MAX: i64 = 100;
 /// Characters of an ARN.
 const ARN_CHARACTERS: RangeInclusive<usize> = 37..=1024;
@@ -33,14 +33,14 @@ struct SpecificationJson {
     recovery_period_in_days: Option<i64>,
 }
 
-/// Has a table be such that it can be restored to any second, or not any more.
+/// Enables or disables point-in-time recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateContinuousBackups {
     /// The table's name.
     pub table: TableName,
-    /// Whether it shall.
+    /// Whether to enable it.
     pub is_on: bool,
-    /// For how many days, if that is said.
+    /// The recovery period, if specified.
     pub days: Option<u16>,
 }
 
@@ -48,7 +48,7 @@ impl UpdateContinuousBackups {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; the texts are DynamoDB's.
+    /// See [`decode`]; the messages are DynamoDB's.
     pub fn parse(body: &[u8]) -> Outcome<UpdateContinuousBackups> {
         let json: RecoveryJson = decode(body)?;
         let mut constraints = Constraints::default();
@@ -81,12 +81,12 @@ struct CreateJson {
     backup_name: Option<String>,
 }
 
-/// Makes a backup.
+/// Creates a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateBackup {
     /// The table's name.
     pub table: TableName,
-    /// What the backup is called.
+    /// The backup's name.
     pub name: String,
 }
 
@@ -94,7 +94,7 @@ impl CreateBackup {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; the texts are DynamoDB's.
+    /// See [`decode`]; the messages are DynamoDB's.
     pub fn parse(body: &[u8]) -> Outcome<CreateBackup> {
         let json: CreateJson = decode(body)?;
         let mut constraints = Constraints::default();
@@ -122,7 +122,7 @@ impl OneBackup {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; the texts are DynamoDB's.
+    /// See [`decode`]; the messages are DynamoDB's.
     pub fn parse(body: &[u8]) -> Outcome<OneBackup> {
         let json: BackupJson = decode(body)?;
         Ok(OneBackup { backup: JobArn::of_backup(json.backup_arn.as_deref())? })
@@ -146,19 +146,19 @@ struct ListJson {
 /// Lists backups, the oldest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListBackups {
-    /// The only table of interest.
+    /// Filters by table.
     pub table: Option<TableName>,
-    /// Most backups wanted.
+    /// Maximum backups to return.
     pub limit: usize,
-    /// The first time of interest, in milliseconds since the Unix epoch.
+    /// The inclusive start time, in Unix milliseconds.
     pub from_ms: Option<u64>,
-    /// The first one behind.
+    /// The exclusive end time.
     pub to_ms: Option<u64>,
-    /// The backup that the list begins behind.
+    /// The backup to start after.
     pub after: Option<JobId>,
-    /// The only kind of interest; nothing for all.
+    /// Filters by kind; `None` for all.
     pub kind: Option<BackupKind>,
-    /// Whether only backups are wanted that another service has made. There are none.
+    /// Whether only another service's backups are requested. There are none.
     pub is_of_others: bool,
 }
 
@@ -166,7 +166,7 @@ impl ListBackups {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; the texts are DynamoDB's.
+    /// See [`decode`]; the messages are DynamoDB's.
     pub fn parse(body: &[u8]) -> Outcome<ListBackups> {
         let json: ListJson = decode(body)?;
         let mut constraints = Constraints::default();
@@ -216,7 +216,7 @@ mod tests {
 
     const NOT_NULL: &str = "failed to satisfy constraint: Member must not be null";
 
-    /// The texts with which bodies are refused.
+    /// Checks the error message for each body.
     fn check<T: std::fmt::Debug>(parse: fn(&[u8]) -> Outcome<T>, cases: &[(&str, &str)]) {
         for (body, text) in cases {
             let error = parse(body.as_bytes()).unwrap_err();

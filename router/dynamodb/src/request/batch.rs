@@ -63,9 +63,9 @@ impl BatchWrite {
 pub struct BatchWriteItem {
     /// The writes, by table.
     pub writes: Vec<(TableName, Vec<BatchWrite>)>,
-    /// Whether consumed capacity is wanted.
+    /// Whether to return consumed capacity.
     pub capacity: Capacity,
-    /// Whether the sizes of item collections are wanted.
+    /// Whether to return item collection metrics.
     pub metrics: bool,
 }
 
@@ -106,8 +106,7 @@ impl BatchWriteItem {
     }
 }
 
-/// The fault that a table has no writes, or too many. The service prints all the writes; here their number
-/// must do.
+/// The error for a table with no or too many writes. DynamoDB prints all writes; this prints only their count.
 fn writes_of_a_table<'a>(counts: impl Iterator<Item = (&'a str, usize)>) -> ApiError {
     let writes = |count| if count == 0 { String::new() } else { format!("{count} writes") };
     let tables: Vec<String> = counts.map(|(table, count)| format!("{table}=[{}]", writes(count))).collect();
@@ -169,22 +168,22 @@ impl KeysJson {
     }
 }
 
-/// The items wanted of one table.
+/// The keys requested from one table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchKeys {
     /// The table's name.
     pub table: TableName,
     /// Keys of the items.
     pub keys: Vec<Attributes>,
-    /// Whether everything acknowledged must be seen.
+    /// Whether the read is strongly consistent.
     pub consistent: bool,
-    /// The parts of the items that are wanted, or all of them.
+    /// The projection; `None` for whole items.
     pub projection: Option<Projection>,
     /// The projection as it was requested; it is returned with the keys that were not read.
     pub asked: AskedProjection,
 }
 
-/// A projection as a request has it.
+/// A projection as given in the request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AskedProjection {
     /// ProjectionExpression.
@@ -198,9 +197,9 @@ pub struct AskedProjection {
 /// Reads up to a hundred items.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchGetItem {
-    /// What is wanted, by table.
+    /// The requested keys, by table.
     pub tables: Vec<BatchKeys>,
-    /// Whether consumed capacity is wanted.
+    /// Whether to return consumed capacity.
     pub capacity: Capacity,
 }
 

@@ -1,4 +1,4 @@
-//! UpdateTimeToLive: by which attribute items of a table expire.
+//! The UpdateTimeToLive request.
 
 use super::{Named, Outcome};
 use crate::constraint::Constraints;
@@ -24,14 +24,14 @@ struct SpecificationJson {
     enabled: Option<bool>,
 }
 
-/// Has items of a table expire, or not any more.
+/// Enables or disables TTL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateTimeToLive {
     /// The table's name.
     pub table: TableName,
-    /// The attribute that says when, in seconds since the Unix epoch.
+    /// The TTL attribute, which holds Unix seconds.
     pub attribute: String,
-    /// Whether items shall expire.
+    /// Whether to enable TTL.
     pub is_on: bool,
 }
 
@@ -70,7 +70,7 @@ impl UpdateTimeToLive {
     /// Checks that the request changes something about the table.
     ///
     /// # Errors
-    /// DynamoDB's texts for a table that is already as the request wants it, or expires by another attribute.
+    /// DynamoDB's messages for a table that is already as the request wants it, or expires by another attribute.
     pub fn check(&self, row: &TableRow) -> Result<(), ApiError> {
         let text = match (&row.duties.expiry, self.is_on) {
             (Some(expiry), _) if expiry.attribute != self.attribute => {

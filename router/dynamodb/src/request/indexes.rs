@@ -1,4 +1,4 @@
-//! Parts of requests that are about indexes: how requests for tables describe them.
+//! Index definitions in table requests.
 
 mod kept;
 pub(super) mod keys;
@@ -58,12 +58,12 @@ impl AskedIndex {
         self.key_schema.as_deref().unwrap_or_default()
     }
 
-    /// Notes what is wrong with its name; `path` is where the index stands.
+    /// Records violations in its name; `path` locates the index in the request.
     fn check_name(&self, constraints: &mut Constraints, path: &str) {
         constraints.own_name(&format!("{path}.indexName"), self.index_name.as_deref());
     }
 
-    /// Notes what is wrong with each of its members by itself. Its key has `most` elements at most.
+    /// Records violations in each member. The key schema may have up to `most` elements.
     fn check(&self, constraints: &mut Constraints, path: &str, most: usize) {
         self.check_name(constraints, path);
         keys::check_elements(constraints, &format!("{path}.keySchema"), most, self.key_schema.as_deref());
@@ -90,7 +90,7 @@ impl AskedIndex {
         }
     }
 
-    /// What it holds.
+    /// Its projection.
     fn projection(&self) -> Result<Projection, ApiError> {
         let projection = self.projection.as_ref();
         let kind = projection.and_then(|projection| projection.projection_type.as_deref());
@@ -139,8 +139,8 @@ impl AskedIndex {
         })
     }
 
-    /// Refuses throughput that only tables can have. What an index has anyway may be asked for: programs make tables of
-    /// what DescribeTable says of others.
+    /// Rejects throughput settings that only tables support. An index's implicit values are accepted, since tools
+    /// create tables from DescribeTable output.
     fn refuse_rates(&self) -> Result<(), ApiError> {
         let borne = [Some(WARM_ON_DEMAND), self.throughput()?];
         let is_more = |warm: WarmThroughput| borne.iter().flatten().all(|units| warm.exceeds(*units));
@@ -175,7 +175,7 @@ pub(super) struct NewIndexes {
 }
 
 impl AskedIndexes<'_> {
-    /// Notes what is wrong with each index by itself.
+    /// Records violations in each index.
     pub fn check(&self, constraints: &mut Constraints) {
         for (path, most, list) in [
             ("localSecondaryIndexes", KEY_ELEMENTS_MAX, self.local),
@@ -187,7 +187,7 @@ impl AskedIndexes<'_> {
         }
     }
 
-    /// Refuses a list that is there and has nothing in it.
+    /// Rejects a list that is present but empty.
     pub fn check_lists(&self) -> Result<(), ApiError> {
         let lists = [("LocalSecondaryIndexes", self.local), ("GlobalSecondaryIndexes", self.global)];
         match lists.into_iter().find(|(_, list)| list.is_some_and(<[AskedIndex]>::is_empty)) {
@@ -196,7 +196,7 @@ impl AskedIndexes<'_> {
         }
     }
 
-    /// The indexes of a table with this key, which is paid for by provisioned throughput or not.
+    /// Builds the indexes for a table with this key schema and billing mode.
     pub fn read(
         &self,
         table: &KeySchema,
@@ -253,7 +253,7 @@ impl NewIndexes {
         self.local.iter().map(|index| &index.sort).chain(global).map(|key| key.name.as_str())
     }
 
-    /// Checks what all indexes have in common.
+    /// Checks constraints across all indexes.
     fn check(&self) -> Result<(), ApiError> {
         let mut names = BTreeSet::new();
         let global = self.global.iter().map(|index| &index.name);

@@ -1,4 +1,4 @@
-//! Which tables a request names, and what it wants to see of them: rights are checked by this.
+//! The tables that a request accesses and the data it returns, for permission checks.
 
 use super::{
     BatchGetItem, BatchWriteItem, CreateBackup, CreateTable, DeleteItem, DeleteTable, DescribeOfTable,
@@ -7,17 +7,17 @@ use super::{
     UpdateContinuousBackups, UpdateItem, UpdateTable, WriteRequest,
 };
 
-/// A request that was read.
+/// A parsed request.
 pub trait Named {
     /// The names of its tables.
     fn tables(&self) -> impl Iterator<Item = &str>;
 
-    /// A table besides these of which it only reads the items.
+    /// An additional table that it only reads.
     fn source(&self) -> Option<&str> {
         None
     }
 
-    /// Whether it writes, and the answer shall show what an item holds.
+    /// Whether it is a write that returns item contents.
     fn shows_written(&self) -> bool {
         false
     }
@@ -29,7 +29,7 @@ impl WriteRequest {
     }
 }
 
-/// Says where the name of a request's only table stands.
+/// Implements the trait for a single-table request.
 macro_rules! named_in {
     ($($request:ty: $($field:ident).+,)*) => {
         $(impl Named for $request {
@@ -40,7 +40,7 @@ macro_rules! named_in {
     };
 }
 
-/// The same of requests to write one item.
+/// Implements the trait for single-item writes.
 macro_rules! writes {
     ($($request:ty),*) => {
         $(impl Named for $request {
@@ -101,7 +101,7 @@ impl Named for ListTables {
     }
 }
 
-/// A request with something that was made of it.
+/// A request paired with derived data.
 impl<T: Named, U> Named for (T, U) {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.0.tables()

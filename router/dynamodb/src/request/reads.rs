@@ -59,8 +59,8 @@ impl ReadJson {
         (self.expression_attribute_values, self.conditional_operator, self.index_name) = (None, None, None);
     }
 
-    /// Refuses a mixture of the two kinds of parameter. `KeyConditions` are the exception: they may go with
-    /// any expression that does not serve the same purpose.
+    /// Rejects a mix of legacy parameters and expressions. `KeyConditions` may be combined with any expression except a
+    /// key condition.
     fn check_parameters(&self) -> Result<(), ApiError> {
         check_mixed(
             &[
@@ -165,11 +165,11 @@ pub struct GetItem {
     pub table: TableName,
     /// The item's key.
     pub key: Attributes,
-    /// Whether everything acknowledged must be seen.
+    /// Whether the read is strongly consistent.
     pub consistent: bool,
-    /// Whether consumed capacity is wanted.
+    /// Whether to return consumed capacity.
     pub capacity: Capacity,
-    /// The parts of the item that are wanted, or all of it.
+    /// The projection; `None` for the whole item.
     pub projection: Option<Projection>,
 }
 
@@ -204,21 +204,21 @@ impl GetItem {
 pub struct ReadPage {
     /// The table's name.
     pub table: TableName,
-    /// Whether everything acknowledged must be seen.
+    /// Whether the read is strongly consistent.
     pub consistent: bool,
-    /// Whether consumed capacity is wanted.
+    /// Whether to return consumed capacity.
     pub capacity: Capacity,
-    /// Whether only the number of items is wanted.
+    /// Whether to return only the count.
     pub count_only: bool,
-    /// Whether the request says that it wants all attributes, also of an index that does not hold them.
+    /// Whether all attributes are explicitly requested, even if an index does not project them.
     pub all_attributes: bool,
-    /// Most items of the page, whether the filter holds for them or not.
+    /// Maximum items evaluated, before filtering.
     pub limit: Option<u32>,
-    /// The key that the page begins behind.
+    /// The exclusive start key.
     pub start: Option<Attributes>,
-    /// What must hold for an item to be in the answer.
+    /// The filter.
     pub filter: Option<Condition>,
-    /// The parts of the items that are wanted, or all of them.
+    /// The projection; `None` for whole items.
     pub projection: Option<Projection>,
     /// The index to be read.
     pub index: Option<String>,
@@ -231,7 +231,7 @@ pub struct Query {
     pub page: ReadPage,
     /// The conditions on key attributes.
     pub conditions: Vec<KeyCondition>,
-    /// Whether the page is read from the end.
+    /// Whether to read in descending order.
     pub reverse: bool,
     /// Whether the filter is a QueryFilter.
     pub legacy_filter: bool,
@@ -268,7 +268,7 @@ impl Query {
         Ok(Query { page, conditions, reverse: json.scan_index_forward == Some(false), legacy_filter })
     }
 
-    /// What the request tells of the key at which the page begins, whatever the key of the table is.
+    /// The attributes of the page's start key that are known without the schema.
     pub fn known_key(&self) -> Attributes {
         let value = |condition: &KeyCondition| match &condition.comparison {
             KeyComparison::Equal(value) => Some((condition.name.clone(), value.clone())),
@@ -280,10 +280,10 @@ impl Query {
         }
     }
 
-    /// Checks that the filter uses only what it can.
+    /// Checks that the filter uses only allowed attributes.
     ///
     /// # Errors
-    /// DynamoDB's texts for attributes of the key, and for those that an index does not hold.
+    /// DynamoDB's messages for attributes of the key, and for those that an index does not hold.
     pub fn check_filter(&self, source: &Source<'_>) -> Result<(), ApiError> {
         let what = if self.legacy_filter { "QueryFilter" } else { "Filter Expression" };
         match &self.page.filter {
@@ -303,7 +303,7 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// The least encoded key that belongs to it, and the least one behind it.
+    /// Its inclusive lower and exclusive upper encoded key.
     pub fn bounds(&self) -> (Vec<u8>, Option<Vec<u8>>) {
         let bound = |index: u32| even_bound(index.into(), self.total.into());
         let next = self.number + 1;
@@ -348,7 +348,7 @@ impl Scan {
     /// Checks that the filter does not look into key attributes.
     ///
     /// # Errors
-    /// DynamoDB's text, with the attribute.
+    /// DynamoDB's message, with the attribute.
     pub fn check_filter(&self, source: &Source<'_>) -> Result<(), ApiError> {
         match &self.page.filter {
             Some(filter) => source.check_scan_filter(filter),

@@ -8,7 +8,7 @@ use evenkeel_model::limits::{TAG_KEY_CHARACTERS_MAX, TAG_VALUE_CHARACTERS_MAX, T
 use serde::Deserialize;
 use std::collections::HashSet;
 
-/// A tag as it stands in requests.
+/// A tag in a request.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct TagJson {
@@ -64,13 +64,13 @@ pub(super) fn tags(list: &[TagJson]) -> Result<Vec<(String, String)>, ApiError> 
     Ok(tags)
 }
 
-/// Letters, digits and blanks of every script, and a few signs.
+/// Unicode letters, digits and spaces, and a few symbols.
 fn is_tag_character(character: char) -> bool {
     let is_blank = character.is_whitespace() && !character.is_control();
     character.is_alphanumeric() || is_blank || "+-=._:/@".contains(character)
 }
 
-/// The answer to a request that would give a table too many tags.
+/// The error for exceeding the tag limit.
 pub fn too_many_tags() -> ApiError {
     ApiError::validation("Number of Tags exceed the current limit for the provided ResourceArn")
 }
@@ -130,7 +130,7 @@ impl UntagResource {
     }
 }
 
-/// Lists tags of a table; all of them fit one answer.
+/// Lists a table's tags, which always fit in one response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListTagsOfResource {
     /// The table's ARN as it was given.
@@ -154,7 +154,7 @@ impl ListTagsOfResource {
     }
 }
 
-/// Asks for the policy of a table, or asks to delete it.
+/// Gets or deletes a table's policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyOfTable {
     /// The table's ARN as it was given.
@@ -174,7 +174,7 @@ impl PolicyOfTable {
         PolicyOfTable::read(decode(body)?)
     }
 
-    /// The same for a request that brings a policy.
+    /// Decodes and checks a body that includes a policy.
     ///
     /// # Errors
     /// See [`decode`].
@@ -199,7 +199,7 @@ struct NameJson {
     table_name: Option<String>,
 }
 
-/// Asks for a description of a table's time to live or its backups.
+/// Describes a table's TTL or continuous backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeOfTable {
     /// The table's name.

@@ -1,4 +1,4 @@
-//! Requests for tables that begin with what another one held, or with a backup.
+//! Restore requests, from a point in time or a backup.
 
 use super::indexes::{AskedIndex, check_kept, kept_global, kept_local};
 use super::settings::{EncryptionJson, OnDemandThroughput, WithoutEffect};
@@ -34,31 +34,31 @@ struct RestoreJson {
     encryption_override: Option<EncryptionJson>,
 }
 
-/// Makes a table of what another one held at a time.
+/// Restores a table to a point in time, as a new table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreTableToPointInTime {
-    /// The table that held it.
+    /// The source table.
     pub source: TableName,
     /// The new table.
     pub target: TableName,
-    /// The time, in milliseconds since the Unix epoch; nothing for the last one that is possible.
+    /// The time in Unix milliseconds; `None` for the latest restorable time.
     pub at_ms: Option<i64>,
-    /// What the new table has otherwise.
+    /// Settings that differ from the source.
     pub overrides: Overrides,
 }
 
-/// Makes a table of a backup.
+/// Creates a table from a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreTableFromBackup {
     /// The backup.
     pub backup: JobArn,
     /// The new table.
     pub target: TableName,
-    /// What the new table has otherwise.
+    /// Settings that differ from the source.
     pub overrides: Overrides,
 }
 
-/// What a restored table has otherwise than the one that it comes from.
+/// Settings in which a restored table differs from its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overrides {
     /// Whether it is on demand.
@@ -67,14 +67,14 @@ pub struct Overrides {
     on_demand: OnDemandThroughput,
     local: Option<Vec<AskedIndex>>,
     global: Option<Vec<AskedIndex>>,
-    /// A parameter that would protect its data.
+    /// A data protection parameter that has no effect.
     pub without_effect: Option<WithoutEffect>,
 }
 
-/// What a restored table has, besides its keys.
+/// A restored table's configuration, apart from its key schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoredTable {
-    /// Provisioned throughput, or nothing for on demand.
+    /// Provisioned throughput, or `None` for on demand.
     pub throughput: Option<Throughput>,
     /// Its settings.
     pub settings: SettingsChange,
@@ -86,7 +86,7 @@ impl RestoreTableToPointInTime {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; the texts are DynamoDB's.
+    /// See [`decode`]; the messages are DynamoDB's.
     pub fn parse(body: &[u8]) -> Outcome<RestoreTableToPointInTime> {
         let json: RestoreJson = decode(body)?;
         let mut constraints = Constraints::default();
@@ -118,7 +118,7 @@ impl RestoreTableFromBackup {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; the texts are DynamoDB's.
+    /// See [`decode`]; the messages are DynamoDB's.
     pub fn parse(body: &[u8]) -> Outcome<RestoreTableFromBackup> {
         let json: RestoreJson = decode(body)?;
         let backup = JobArn::of_backup(json.backup_arn.as_deref())?;
@@ -130,7 +130,7 @@ impl RestoreTableFromBackup {
 }
 
 impl RestoreJson {
-    /// Notes what is wrong with the members that both requests have; yields the new table.
+    /// Records violations in the members common to both requests, and returns the target table.
     fn check(&self, constraints: &mut Constraints) -> Outcome<TableName> {
         let throughput = self.provisioned_throughput_override.as_ref();
         check_units_at(constraints, "provisionedThroughputOverride", throughput);
@@ -157,10 +157,10 @@ impl RestoreJson {
 }
 
 impl Overrides {
-    /// What a table has that comes from one like this.
+    /// Applies the overrides to a source table.
     ///
     /// # Errors
-    /// Overrides that do not fit it, or each other; the texts are DynamoDB's.
+    /// Overrides that do not fit it, or each other; the messages are DynamoDB's.
     pub fn apply(&self, source: &TableRow) -> Outcome<RestoredTable> {
         let throughput = self.throughput_of(source)?;
         let mut on_demand_max = self.on_demand.of_new(throughput)?;
@@ -231,7 +231,7 @@ mod tests {
         RestoreTableToPointInTime::parse(body.as_bytes()).map_err(|error| error.message)
     }
 
-    /// What becomes of a table if these are its overrides.
+    /// Applies these overrides to a table.
     fn apply(source: &TableRow, members: &str) -> Result<RestoredTable, String> {
         let members = format!(r#""SourceTableName":"abc","UseLatestRestorableTime":true{members}"#);
         parse(&members)?.overrides.apply(source).map_err(|error| error.message)

@@ -1,5 +1,4 @@
-//! Settings in CreateTable and UpdateTable: throughput that is only stored and shown, and
-//! parameters that would protect a table's data.
+//! Settings in CreateTable and UpdateTable: on-demand and warm throughput, and data protection parameters.
 
 use crate::error::ApiError;
 use evenkeel_model::catalogue::{Rates, TableRow, Throughput, WARM_ON_DEMAND};
@@ -7,7 +6,7 @@ use serde::Deserialize;
 
 const SERVICE_INITIAL: &str = "initial throughput for OnDemand. See: https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/on-demand-capacity-mode.html#on-demand-capacity-mode-initial";
 
-/// The most throughput that its owner allows a table on demand.
+/// The maximum throughput of an on-demand table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct OnDemandThroughput {
@@ -15,7 +14,7 @@ pub struct OnDemandThroughput {
     max_write_request_units: Option<i64>,
 }
 
-/// The throughput that a table should be able to bear at once.
+/// The throughput that a table should sustain immediately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct WarmThroughput {
@@ -78,7 +77,7 @@ impl OnDemandThroughput {
 }
 
 impl WarmThroughput {
-    /// Whether whoever bears this many units at once does not bear what is asked for.
+    /// Whether the requested warm throughput exceeds these units.
     pub(super) fn exceeds(self, Throughput { read_units, write_units }: Throughput) -> bool {
         let asked = [(self.read_units_per_second, read_units), (self.write_units_per_second, write_units)];
         let is_borne = |value: i64, units: u64| u64::try_from(value).is_ok_and(|value| value <= units);
@@ -127,7 +126,7 @@ impl WarmThroughput {
     }
 }
 
-/// Encryption with a key of the table's owner.
+/// Encryption with a customer-managed key.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct EncryptionJson {
@@ -160,12 +159,12 @@ impl EncryptionJson {
     }
 }
 
-/// A parameter that would protect a table's data, and has no effect here.
+/// A data protection parameter that has no effect in Evenkeel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WithoutEffect(pub(super) &'static str);
 
 impl WithoutEffect {
-    /// Refuses such a parameter, unless the router's configuration accepts them.
+    /// Rejects such a parameter, unless the router is configured to accept them.
     ///
     /// # Errors
     /// A ValidationException that names it.

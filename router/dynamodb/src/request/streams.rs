@@ -14,17 +14,17 @@ use std::ops::RangeInclusive;
 
 pub use iterator::ShardIterator;
 
-/// Most streams or shards of one answer.
+/// Maximum streams or shards per response.
 const LISTED_MAX: usize = 100;
-/// Most records of one answer.
+/// Maximum records per response.
 const RECORDS_MAX: u32 = 1000;
 /// Characters of the id of a shard.
 const SHARD_CHARACTERS: RangeInclusive<usize> = 28..=65;
 /// Digits of a sequence number.
 const SEQUENCE_DIGITS: RangeInclusive<usize> = 21..=40;
-/// Least characters of a stream's ARN.
+/// Minimum length of a stream ARN.
 const ARN_CHARACTERS_MIN: usize = 37;
-/// The sequence number before all others: they all have as many digits.
+/// The base of sequence numbers, so that all have the same length.
 const SEQUENCE_BASE: u128 = 10u128.pow(29);
 
 /// A stream, as its ARN names it.
@@ -32,18 +32,18 @@ const SEQUENCE_BASE: u128 = 10u128.pow(29);
 pub struct StreamName {
     /// Its table.
     pub table: TableName,
-    /// Its label, by which the streams of a table are told apart.
+    /// The label that distinguishes a table's streams.
     pub label: String,
 }
 
 /// Lists streams.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListStreams {
-    /// The only table of interest.
+    /// Filters by table.
     pub table: Option<TableName>,
-    /// Most streams wanted.
+    /// Maximum streams to return.
     pub limit: usize,
-    /// The stream that the list begins behind.
+    /// The stream to start after.
     pub after: Option<StreamName>,
 }
 
@@ -52,32 +52,32 @@ pub struct ListStreams {
 pub struct DescribeStream {
     /// The stream.
     pub stream: StreamName,
-    /// The id of the shard that the list begins behind.
+    /// The shard ID to start after.
     pub after: Option<String>,
-    /// The id of the shard of which only those are wanted that continue it.
+    /// Returns only the children of this shard.
     pub parent: Option<String>,
     limit: i64,
 }
 
-/// Asks for a place in a shard.
+/// Requests a shard iterator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GetShardIterator {
     /// The stream.
     pub stream: StreamName,
     /// The id of the shard.
     pub shard: String,
-    /// The place.
+    /// The starting position.
     pub place: ShardPlace,
 }
 
 /// Where to begin in a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShardPlace {
-    /// With the oldest record that is there.
+    /// At the oldest retained record.
     Oldest,
-    /// With the next record that is made.
+    /// At the next record to be written.
     Latest,
-    /// With this one, or the next one behind it.
+    /// At or after this position.
     At(Turn),
 }
 
@@ -86,7 +86,7 @@ pub enum ShardPlace {
 pub struct GetRecords {
     /// Where to begin.
     pub iterator: ShardIterator,
-    /// Most records wanted.
+    /// Maximum records to return.
     pub limit: u32,
 }
 
@@ -107,7 +107,7 @@ struct DescribeJson {
     shard_filter: Option<FilterJson>,
 }
 
-/// Which shards are wanted. There is one kind of filter.
+/// A shard filter, of which there is one type.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct FilterJson {
@@ -162,7 +162,7 @@ impl StreamName {
         named.ok_or_else(|| ApiError::validation("Invalid StreamArn"))
     }
 
-    /// The ARN that the request has.
+    /// The ARN as given in the request.
     pub fn arn(&self) -> String {
         format!("{}/stream/{}", self.table.as_asked(), self.label)
     }
@@ -178,7 +178,7 @@ impl ListStreams {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; broken constraints.
+    /// See [`decode`]; constraint violations.
     pub fn parse(body: &[u8]) -> Outcome<ListStreams> {
         let json: ListJson = decode(body)?;
         let mut constraints = Constraints::default();
@@ -201,7 +201,7 @@ impl ListStreams {
     }
 }
 
-/// How much a list has at most.
+/// Validates a list limit.
 fn listed(limit: Option<i64>, most: &str) -> Outcome<usize> {
     match limit.map(usize::try_from) {
         None => Ok(LISTED_MAX),
@@ -228,7 +228,7 @@ impl DescribeStream {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; broken constraints; no ARN of a stream.
+    /// See [`decode`]; constraint violations; an invalid stream ARN.
     pub fn parse(body: &[u8]) -> Outcome<DescribeStream> {
         let json: DescribeJson = decode(body)?;
         let mut constraints = Constraints::default();
@@ -241,10 +241,10 @@ impl DescribeStream {
         Ok(DescribeStream { stream, after, parent, limit: json.limit.unwrap_or(LISTED_MAX as i64) })
     }
 
-    /// Most shards wanted. As in the service, this is checked only once the stream is found.
+    /// Maximum shards to return. As in DynamoDB, it is validated only after the stream is found.
     ///
     /// # Errors
-    /// More than there can be in an answer.
+    /// If it exceeds the limit per response.
     pub fn limit(&self) -> Outcome<usize> {
         listed(Some(self.limit), "the maximum")
     }
@@ -254,8 +254,8 @@ impl GetShardIterator {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; broken constraints; no ARN of a stream; a sequence number where there must be none, or none where
-    /// there must be one.
+    /// See [`decode`]; constraint violations; an invalid stream ARN; a sequence number where there must be none, or
+    /// none where there must be one.
     pub fn parse(body: &[u8]) -> Outcome<GetShardIterator> {
         const TYPES: [&str; 4] = ["AFTER_SEQUENCE_NUMBER", "AT_SEQUENCE_NUMBER", "LATEST", "TRIM_HORIZON"];
         let json: IteratorJson = decode(body)?;
@@ -288,7 +288,7 @@ impl GetShardIterator {
     }
 }
 
-/// The least turn behind another one.
+/// The next feed position.
 fn behind(turn: Turn) -> Turn {
     match turn.ordinal.checked_add(1) {
         Some(ordinal) => Turn { ordinal, ..turn },
@@ -300,7 +300,7 @@ impl GetRecords {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; broken constraints; a text that is no iterator.
+    /// See [`decode`]; constraint violations; an invalid iterator.
     pub fn parse(body: &[u8]) -> Outcome<GetRecords> {
         let json: RecordsJson = decode(body)?;
         let mut constraints = Constraints::default();

@@ -18,10 +18,10 @@ use serde::de::IgnoredAny;
 
 const LIST_DEFAULT: usize = 100;
 
-/// The ways to pay for a table's use.
+/// The billing modes.
 pub(super) const BILLING_MODES: [&str; 2] = ["PROVISIONED", "PAY_PER_REQUEST"];
 
-/// Most capacity units that may be provisioned.
+/// Maximum provisioned capacity units.
 const UNITS_MAX: i64 = 1_000_000_000_000;
 
 #[derive(Deserialize)]
@@ -67,11 +67,11 @@ pub(super) struct StreamJson {
 pub struct CreateTable {
     /// The table's name.
     pub table: TableName,
-    /// What identifies its items.
+    /// Its key schema.
     pub schema: KeySchema,
-    /// Provisioned throughput, or nothing for on demand.
+    /// Provisioned throughput, or `None` for on demand.
     pub throughput: Option<Throughput>,
-    /// Whether DeleteTable shall be refused.
+    /// Whether deletion protection is enabled.
     pub deletion_protection: bool,
     /// Keys and values of its tags.
     pub tags: Vec<(String, String)>,
@@ -79,9 +79,9 @@ pub struct CreateTable {
     pub settings: SettingsChange,
     /// Its indexes and its stream.
     pub duties: Duties,
-    /// Provisioned throughput of global indexes by their names; the others are paid for like the table.
+    /// Provisioned throughput by global index name; other indexes are billed like the table.
     pub throughputs: Vec<(String, Option<Throughput>)>,
-    /// A parameter that would protect its data.
+    /// A data protection parameter that has no effect.
     pub without_effect: Option<WithoutEffect>,
 }
 
@@ -89,12 +89,12 @@ impl CreateTable {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; the texts are DynamoDB's.
+    /// See [`decode`]; the messages are DynamoDB's.
     pub fn parse(body: &[u8]) -> Result<CreateTable, ApiError> {
         CreateTable::parse_under("", body)
     }
 
-    /// The same of a part of a request. Texts have this path before the names of its members.
+    /// Parses a table definition nested in another request. Errors prefix member names with `path`.
     ///
     /// # Errors
     /// Those of [`CreateTable::parse`].
@@ -150,7 +150,7 @@ impl CreateTable {
 }
 
 impl StreamJson {
-    /// Whether there shall be a stream, and what its records hold.
+    /// Whether the stream is enabled, and its view type.
     pub(super) fn check(&self, constraints: &mut Constraints) -> (bool, Option<StreamView>) {
         let is_on = constraints.required("streamSpecification.streamEnabled", self.stream_enabled);
         let view = self.stream_view_type.as_deref();
@@ -181,7 +181,7 @@ pub(super) fn table_class(constraints: &mut Constraints, name: Option<&str>) -> 
     name.and_then(TableClass::from_name)
 }
 
-/// The first parameter that would protect a table's data.
+/// The first data protection parameter present.
 pub(super) fn without_effect(
     encryption: Option<&EncryptionJson>,
     policy: bool,
@@ -199,12 +199,12 @@ fn refuse_unsupported(json: &CreateJson) -> Result<(), ApiError> {
     ])
 }
 
-/// Notes what is wrong with provisioned throughput; `path` is what stands before it.
+/// Records violations in provisioned throughput; `path` is its prefix.
 pub(super) fn check_units(constraints: &mut Constraints, path: &str, units: Option<&ThroughputJson>) {
     check_units_at(constraints, &format!("{path}provisionedThroughput"), units);
 }
 
-/// The same of a member with another name.
+/// Records violations in a throughput member with another name.
 pub(super) fn check_units_at(constraints: &mut Constraints, path: &str, units: Option<&ThroughputJson>) {
     let Some(units) = units else { return };
     for (member, value) in
@@ -305,9 +305,9 @@ struct ListJson {
 /// Lists tables by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListTables {
-    /// The name that the list begins behind.
+    /// The name to start after.
     pub after: Option<TableName>,
-    /// Most names wanted.
+    /// Maximum names to return.
     pub limit: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Requests for transactions: several writes together, and several reads together.
+//! Transactional write and read requests.
 
 use super::reads::ReadJson;
 use super::writes::WriteJson;
@@ -12,16 +12,16 @@ use evenkeel_model::Attributes;
 use evenkeel_model::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_ITEMS_MAX};
 use serde::Deserialize;
 
-/// Writes several items together or not at all.
+/// Writes several items atomically.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactWriteItems {
-    /// The actions, each on another item.
+    /// The actions, on distinct items.
     pub actions: Vec<TransactWrite>,
-    /// What the request is known by when it is repeated.
+    /// The idempotency token.
     pub token: Option<String>,
-    /// Whether consumed capacity is wanted.
+    /// Whether to return consumed capacity.
     pub capacity: Capacity,
-    /// Whether the sizes of item collections are wanted.
+    /// Whether to return item collection metrics.
     pub metrics: bool,
 }
 
@@ -32,7 +32,7 @@ pub enum TransactWrite {
     Check(ConditionCheck),
     /// Replaces an item.
     Put(PutItem),
-    /// Changes an item, or makes it.
+    /// Updates or creates an item.
     Update(UpdateItem),
     /// Deletes an item.
     Delete(DeleteItem),
@@ -45,25 +45,25 @@ pub struct ConditionCheck {
     pub table: TableName,
     /// The item's key.
     pub key: Attributes,
-    /// What must hold for the item that is there.
+    /// The condition on the current item.
     pub condition: Condition,
-    /// Whether a failed condition is to be answered with the item that failed it.
+    /// Whether a condition failure returns the current item.
     pub return_old_on_failure: bool,
 }
 
-/// Reads several items as of one moment.
+/// Reads a consistent snapshot of several items.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactGetItems {
     /// What is read.
     pub gets: Vec<GetItem>,
-    /// Whether consumed capacity is wanted.
+    /// Whether to return consumed capacity.
     pub capacity: Capacity,
 }
 
-/// Most characters of a token.
+/// Maximum token length.
 const TOKEN_CHARACTERS_MAX: usize = 36;
-/// Most bytes of all compiled expressions of a transaction: enough for the most data in its worst encoding. Repeated
-/// placeholders could otherwise make a small request take gigabytes.
+/// Maximum total size of a transaction's compiled expressions: enough for the largest payload in its worst encoding.
+/// Repeated placeholders could otherwise expand a small request to gigabytes.
 const EXPRESSIONS_BYTES_MAX: usize = 16 * TRANSACTION_BYTES_MAX;
 
 #[derive(Deserialize)]
@@ -99,14 +99,14 @@ struct ReadActionJson {
 }
 
 impl Constraints {
-    /// The name of a transaction.
+    /// Checks the idempotency token.
     pub(crate) fn token(&mut self, token: Option<&str>) {
         if let Some(token) = token {
             self.length("clientRequestToken", token, 1..=TOKEN_CHARACTERS_MAX);
         }
     }
 
-    /// The actions of a transaction. The service prints all of them if there are too many; here their number must do.
+    /// Checks the action list. If it is too long, DynamoDB prints all actions; this prints only their count.
     fn actions<T>(&mut self, actions: Option<Vec<T>>) -> Vec<T> {
         let actions = self.required("transactItems", actions);
         match actions.as_ref().map(Vec::len) {
@@ -133,7 +133,7 @@ fn in_action(mut error: ApiError, place: usize, kind: &str) -> ApiError {
     error
 }
 
-/// The fault that a member is missing.
+/// The error for a missing member.
 fn missing(member: &str) -> ApiError {
     let mut constraints = Constraints::default();
     constraints.required::<()>(member, None);
@@ -144,7 +144,7 @@ impl TransactWriteItems {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; broken constraints; and the first action that cannot be one, as for the single operation.
+    /// See [`decode`]; constraint violations; and the first invalid action, as for the single operation.
     pub fn parse(body: &[u8]) -> Outcome<TransactWriteItems> {
         let json: WritesJson = decode(body)?;
         let mut constraints = Constraints::default();
@@ -196,7 +196,7 @@ impl TransactGetItems {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; broken constraints; and the first read that cannot be one, as for [`GetItem`].
+    /// See [`decode`]; constraint violations; and the first invalid read, as for [`GetItem`].
     pub fn parse(body: &[u8]) -> Outcome<TransactGetItems> {
         let json: ReadsJson = decode(body)?;
         let mut constraints = Constraints::default();
@@ -213,7 +213,7 @@ impl TransactGetItems {
     }
 }
 
-/// The fault that the items of a transaction are too large together.
+/// The error for exceeding the transaction size limit.
 pub fn too_much_data() -> ApiError {
     ApiError::validation("The aggregate size of the items in the transaction cannot exceed 4 MB")
 }
@@ -252,7 +252,7 @@ impl TransactWrite {
         }
     }
 
-    /// The key of its item, maybe among others of its attributes.
+    /// Attributes that include its item's key.
     pub fn attributes(&self) -> &Attributes {
         match self {
             TransactWrite::Check(check) => &check.key,
@@ -262,7 +262,7 @@ impl TransactWrite {
         }
     }
 
-    /// What must hold for the item that is there, and whether the item is wanted if that does not.
+    /// Its condition, and whether a failure returns the current item.
     pub fn condition(&self) -> (Option<&Condition>, bool) {
         let write = match self {
             TransactWrite::Check(check) => return (Some(&check.condition), check.return_old_on_failure),
@@ -322,7 +322,7 @@ impl Named for TransactGetItems {
 mod tests {
     use super::*;
 
-    /// Why a request with these actions, and with more members, is refused.
+    /// The error for a request with these actions and extra members.
     fn refused(actions: &str, more: &str) -> String {
         let body = format!(r#"{{"TransactItems":[{actions}]{more}}}"#);
         TransactWriteItems::parse(body.as_bytes()).unwrap_err().message

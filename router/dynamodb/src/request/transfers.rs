@@ -1,4 +1,4 @@
-//! Requests for exports and imports: a whole table to files in a bucket, and the other way.
+//! Requests to export tables to buckets and import them.
 
 mod export;
 mod import;
@@ -17,17 +17,17 @@ use std::ops::RangeInclusive;
 pub use export::{ExportFormat, ExportTable, Period};
 pub use import::{ImportFormat, ImportTable};
 
-/// Most exports or imports of one answer.
+/// Maximum exports or imports per response.
 const LISTED_MAX: i64 = 25;
 /// Characters of the name of a bucket.
 const BUCKET_CHARACTERS: RangeInclusive<usize> = 0..=255;
-/// Characters of what the names of all files begin with.
+/// The allowed length of a key prefix.
 const PREFIX_CHARACTERS: RangeInclusive<usize> = 0..=1024;
-/// Digits of each part of a place in the list of imports, and how many parts it has.
+/// The digits per group in a ListImports token, and the number of groups.
 const TOKEN_DIGITS: usize = 16;
 const TOKEN_PARTS: usize = 7;
 
-/// Members of a request, as descriptions repeat them. Two requests are the same if these are.
+/// The request members that descriptions echo. They also define request equality.
 pub type Asked = Map<String, Value>;
 
 /// Describes an export or an import.
@@ -40,11 +40,11 @@ pub struct OneJob {
 /// Lists exports or imports, the oldest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListJobs {
-    /// The only table of interest.
+    /// Filters by table.
     pub table: Option<TableName>,
-    /// Most wanted.
+    /// Maximum jobs to return.
     pub limit: usize,
-    /// The one that the list begins behind.
+    /// The job to start after.
     pub after: Option<JobId>,
 }
 
@@ -55,7 +55,7 @@ fn asked(body: &[u8], known: &[&str]) -> Outcome<Asked> {
     Ok(asked)
 }
 
-/// Notes what is wrong with the name of a bucket, its owner, and what names in it begin with.
+/// Records violations in a bucket's name, owner and prefix.
 fn check_place(
     constraints: &mut Constraints,
     path: &str,
@@ -95,7 +95,7 @@ impl OneJob {
     /// Decodes and checks a body that names an export.
     ///
     /// # Errors
-    /// See [`decode`]; an ExportNotFoundException for an id that there cannot be.
+    /// See [`decode`]; an ExportNotFoundException for an impossible ID.
     pub fn parse_export(body: &[u8]) -> Outcome<OneJob> {
         let json: OneJson = decode(body)?;
         OneJob::find(ArnKind::Export, "exportArn", json.export_arn)
@@ -104,7 +104,7 @@ impl OneJob {
     /// Decodes and checks a body that names an import.
     ///
     /// # Errors
-    /// See [`decode`]; an ImportNotFoundException for an id that there cannot be.
+    /// See [`decode`]; an ImportNotFoundException for an impossible ID.
     pub fn parse_import(body: &[u8]) -> Outcome<OneJob> {
         let json: OneJson = decode(body)?;
         OneJob::find(ArnKind::Import, "importArn", json.import_arn)
@@ -118,7 +118,7 @@ impl OneJob {
     }
 }
 
-/// The answer to a request for an export or import that is not there.
+/// The error for a missing export or import.
 pub fn no_such_job(kind: ArnKind, arn: &str) -> ApiError {
     match kind {
         ArnKind::Backup => ApiError::new(ErrorKind::BackupNotFound, format!("Backup not found: {arn}")),
@@ -175,13 +175,13 @@ impl ListJobs {
     }
 }
 
-/// The place behind an import in the list of all, as DynamoDB writes such places: in groups of 16 digits.
+/// The ListImports token after this import, in DynamoDB's format: groups of 16 digits.
 pub fn import_token(id: JobId) -> String {
     let rest = "0".repeat(TOKEN_DIGITS * (TOKEN_PARTS - 2));
     format!("{:016x}{:016x}{rest}", id.ms, id.random)
 }
 
-/// The import that such a place is behind.
+/// The import that a token resumes after.
 fn import_in(token: &str) -> Option<JobId> {
     let part = |at: usize| u64::from_str_radix(token.get(at..at + TOKEN_DIGITS)?, 16).ok();
     let id = JobId { ms: part(0)?, random: u32::try_from(part(TOKEN_DIGITS)?).ok()? };

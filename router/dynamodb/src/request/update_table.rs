@@ -46,19 +46,19 @@ pub struct UpdateTable {
     pub provisioned: Option<bool>,
     /// Throughput to be provisioned.
     pub throughput: Option<Throughput>,
-    /// Whether DeleteTable shall be refused.
+    /// Whether deletion protection is enabled.
     pub deletion_protection: Option<bool>,
     /// Its class.
     pub class: Option<TableClass>,
-    /// The most throughput that its owner allows on demand.
+    /// The maximum on-demand throughput.
     pub on_demand: OnDemandThroughput,
-    /// The throughput that it should be able to bear at once.
+    /// The warm throughput.
     pub warm: WarmThroughput,
-    /// What becomes of its global indexes.
+    /// The global index updates.
     pub indexes: Vec<IndexUpdate>,
-    /// What the records of a new stream hold; or nothing, to have no more records.
+    /// The view type of a new stream, or `Some(None)` to disable the stream.
     pub stream: Option<Option<StreamView>>,
-    /// A parameter that would protect its data.
+    /// A data protection parameter that has no effect.
     pub without_effect: Option<WithoutEffect>,
 }
 
@@ -70,7 +70,7 @@ impl UpdateTable {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; the texts are DynamoDB's.
+    /// See [`decode`]; the messages are DynamoDB's.
     pub fn parse(body: &[u8]) -> Result<UpdateTable, ApiError> {
         let json: UpdateJson = decode(body)?;
         let mut constraints = Constraints::default();
@@ -132,8 +132,7 @@ impl UpdateTable {
     /// The settings that the request changes.
     ///
     /// # Errors
-    /// Settings that do not fit how the table is paid for, and less throughput than it can bear
-    /// now.
+    /// If they conflict with the billing mode, or decrease the warm throughput.
     pub fn settings_of(&self, row: &TableRow) -> Result<SettingsChange, ApiError> {
         let will_be_set_aside = self.provisioned.unwrap_or(row.throughput.is_some());
         Ok(SettingsChange {
@@ -146,7 +145,7 @@ impl UpdateTable {
     /// What the request changes about global indexes. `throughputs` are those that they have now, in their order.
     ///
     /// # Errors
-    /// Updates that do not suit the table.
+    /// Updates that do not match the table.
     pub fn indexes_of(
         &self,
         row: &TableRow,
@@ -159,7 +158,7 @@ impl UpdateTable {
     /// Checks that the request changes whether the table has a stream.
     ///
     /// # Errors
-    /// DynamoDB's texts for a table that is already as the request wants it.
+    /// DynamoDB's messages for a table that is already as the request wants it.
     pub fn check_stream(&self, row: &TableRow) -> Result<(), ApiError> {
         let is_on = row.duties.stream.is_some_and(|stream| stream.is_on);
         let text = match (is_on, self.stream) {
@@ -170,11 +169,10 @@ impl UpdateTable {
         Err(ApiError::validation(format!("{text}: TableName: {}", row.name)))
     }
 
-    /// The throughput that the table is to have, if the request changes it.
+    /// The table's new throughput, if the request changes it.
     ///
     /// # Errors
-    /// Throughput that does not fit how the table is paid for now, and a change to what it has
-    /// already.
+    /// If it conflicts with the billing mode or is unchanged.
     pub fn throughput_of(&self, row: &TableRow) -> Result<Option<Option<Throughput>>, ApiError> {
         match (self.provisioned, self.throughput) {
             (None, None) => Ok(None),
@@ -191,7 +189,7 @@ impl UpdateTable {
     }
 }
 
-/// What the records of a stream hold that is to be switched on; nothing to switch it off.
+/// The view type of the stream to enable; `None` to disable it.
 fn new_view(asked: (bool, Option<StreamView>)) -> Result<Option<StreamView>, ApiError> {
     match asked {
         (true, None) => {
@@ -204,7 +202,7 @@ fn new_view(asked: (bool, Option<StreamView>)) -> Result<Option<StreamView>, Api
     }
 }
 
-/// The answer to a request for throughput that is provisioned already. `what` has it, which is of this `kind`.
+/// The error for unchanged provisioned throughput. `what` names the resource, and `kind` its type.
 pub(super) fn unchanged(what: &str, kind: &str, units: Throughput) -> ApiError {
     let Throughput { read_units, write_units } = units;
     ApiError::validation(format!(

@@ -18,9 +18,9 @@ use std::collections::BTreeMap;
 pub enum ReturnValues {
     /// Nothing.
     None,
-    /// The item before.
+    /// The old item.
     AllOld,
-    /// The item afterwards.
+    /// The new item.
     AllNew,
     /// The parts of the old item that the update names.
     UpdatedOld,
@@ -72,15 +72,15 @@ pub(super) struct WriteJson {
 pub struct WriteRequest {
     /// The table's name.
     pub table: TableName,
-    /// What must hold for the item that is there.
+    /// The condition on the current item.
     pub condition: Option<Condition>,
-    /// Which parts of the item are wanted.
+    /// Which parts of the item to return.
     pub return_values: ReturnValues,
-    /// Whether a failed condition is to be answered with the item that failed it.
+    /// Whether a condition failure returns the current item.
     pub return_old_on_failure: bool,
-    /// Whether consumed capacity is wanted.
+    /// Whether to return consumed capacity.
     pub capacity: Capacity,
-    /// Whether the size of the item's collection is wanted.
+    /// Whether to return item collection metrics.
     pub metrics: bool,
 }
 
@@ -214,7 +214,7 @@ impl DeleteItem {
     }
 }
 
-/// Changes an item, or makes it.
+/// Updates or creates an item.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UpdateItem {
     /// What all writes have.
@@ -257,7 +257,7 @@ impl UpdateItem {
     /// Checks that the update does not change the key.
     ///
     /// # Errors
-    /// DynamoDB's text, with the attribute.
+    /// DynamoDB's message, with the attribute.
     pub fn check_key(&self, schema: &KeySchema) -> Result<(), ApiError> {
         let key = |name: &str| {
             schema.partition.name == name || schema.sort.as_ref().is_some_and(|sort| sort.name == name)

@@ -5,7 +5,7 @@ use evenkeel_process::ConfigError;
 use evenkeel_process::config::fault;
 use serde::{Deserialize, Serialize};
 
-/// Stands for the name of a bucket.
+/// The placeholder for a bucket name.
 const BUCKET: &str = "{bucket}";
 
 /// The archive of the cluster, and what else is kept in object stores.
@@ -17,7 +17,7 @@ pub struct ArchiveSection {
     /// Its options, as `name=value`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
-    /// Whether the machine may be asked for credentials.
+    /// Whether instance credentials may be used.
     #[serde(default)]
     pub instance_credentials: bool,
     /// Where buckets are, with `{bucket}` for the name of each.
@@ -31,7 +31,7 @@ impl ArchiveSection {
         self.store_at(self.url.clone())
     }
 
-    /// The store that a bucket is, if there are any.
+    /// The store for a bucket, if buckets are configured.
     pub fn bucket(&self, name: &str) -> Option<StoreSection> {
         let url = self.buckets.as_ref()?.replace(BUCKET, name);
         Some(self.store_at(url))

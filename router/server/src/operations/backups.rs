@@ -1,5 +1,5 @@
-//! Backups: places in the archive at which a table is as of one moment, and what was known of the table then. Each is an
-//! object of its own. Nodes know nothing of backups, but leave alone what belongs to one.
+//! Backups. Each is one archive object with a restore point and the table's metadata at that time. Nodes do not manage
+//! backups, but retain the objects that they reference.
 
 use super::recovery::{backing_up, exists, ms_of};
 use super::tables::counts;
@@ -17,7 +17,7 @@ use evenkeel_model::catalogue::{Restored, RowError, TableRow};
 use evenkeel_model::{Backup, BackupKind, ItemView, JobId, encode_item};
 use std::time::Duration;
 
-/// How long the archive may take to get the last entries of a table.
+/// Timeout for archiving a table's latest entries.
 pub(super) const CUT_WITHIN: Duration = Duration::from_secs(25);
 /// For how long the backup of a deleted table is kept.
 const DELETED_KEPT: Duration = Duration::from_secs(35 * 24 * 3600);
@@ -33,7 +33,7 @@ pub async fn create(call: &Call<'_>) -> Result<Answer, ApiError> {
     Ok(Answer::done(out))
 }
 
-/// Makes a backup of a table as it is now.
+/// Creates a backup of a table's current state.
 async fn make(
     call: &Call<'_>,
     archive: &Archive,
@@ -63,11 +63,11 @@ async fn make(
     Ok(Kept { backup, table: cut.table })
 }
 
-/// Makes a backup of a table that is about to be deleted, if it can be restored to any second.
+/// Backs up a table before deletion, if point-in-time recovery is enabled.
 pub(super) async fn before_deletion(call: &Call<'_>, archive: &Archive, table: &str) -> Result<(), ApiError> {
     let recovery = match call.client.recovery(table, None).await {
         Ok(recovery) => recovery,
-        // Nodes without an archive do not know the question.
+        // Nodes without an archive do not support the request.
         Err(Error::TableNotFound { .. } | Error::Internal { .. }) => return Ok(()),
         Err(error) => return Err(api_error(error)),
     };
@@ -110,7 +110,7 @@ impl Kept {
         BackupDescription { region, backup: &self.backup, table: &self.table }
     }
 
-    /// Whether it is there no more, though nobody has deleted it yet.
+    /// Whether it has expired, although not yet deleted.
     fn is_over(&self) -> bool {
         self.backup.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms())
     }
@@ -132,7 +132,7 @@ async fn look_up(archive: &Archive, id: JobId) -> Result<Option<Kept>, ApiError>
 
 /// The backup that a request names.
 pub(super) async fn find(archive: &Archive, asked: &JobArn) -> Result<Kept, ApiError> {
-    // Rights are those to the table in the ARN, so it must be the right one.
+    // Permissions were checked against the ARN's table, so it must match.
     let found = look_up(archive, asked.id).await?.filter(|kept| kept.table.name == asked.table);
     found.ok_or_else(|| no_such_job(ArnKind::Backup, &asked.asked))
 }
@@ -165,7 +165,7 @@ pub async fn delete(call: &Call<'_>) -> Result<Answer, ApiError> {
     let content = Restored { source: found.table.id, at_ms: ms_of(found.backup.time) };
     let is_read =
         |table: &TableRow| table.status == TableStatus::Creating && table.settings.restored == Some(content);
-    // What a backup keeps in the archive may go within the hour, and a large table takes longer.
+    // A deleted backup's objects may be collected within an hour, and restoring a large table takes longer.
     if call.client.tables().await.map_err(api_error)?.iter().any(is_read) {
         let text = format!("A table is being restored from the backup: {}", request.backup.asked);
         return Err(ApiError::new(ErrorKind::BackupInUse, text));
@@ -174,7 +174,7 @@ pub async fn delete(call: &Call<'_>) -> Result<Answer, ApiError> {
     Ok(described(call, &found, true))
 }
 
-/// ListBackups: those of tables that the sender has a right to.
+/// ListBackups, filtered by the caller's permissions.
 pub async fn list(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request = call.read(request::ListBackups::parse).await?;
     let archive = call.mounted_archive().await?;
@@ -187,7 +187,7 @@ pub async fn list(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request::ListBackups { after, from_ms, to_ms, limit, .. } = request;
     let sought = Sought { folder: &folder, after, from_ms, to_ms, limit };
     let read = async |id| match look_up(archive, id).await {
-        // It hides no others.
+        // One unreadable backup must not hide the others.
         Err(error) if error.kind == ErrorKind::InternalServerError => {
             tracing::warn!(backup = %id, cause = error.cause, "a backup cannot be read");
             Ok(None)
@@ -196,7 +196,7 @@ pub async fn list(call: &Call<'_>) -> Result<Answer, ApiError> {
     };
     let (found, last) = sought.find(&archive.store, read).await?;
     let described: Vec<BackupDescription<'_>> = found.iter().map(|kept| kept.describe(call.region)).collect();
-    // A place in the list needs the name of a table that the sender may know.
+    // The pagination ARN must name a table that the caller may see.
     let table = request.table.as_deref().or(found.last().map(|kept| kept.table.name.as_str()));
     let last = last.map(|id| ArnKind::Backup.arn(call.region, table.unwrap_or("backups"), id));
     let mut out = Vec::with_capacity(ANSWER_BYTES);

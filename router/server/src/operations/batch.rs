@@ -1,4 +1,4 @@
-//! Operations on many items: each item for itself, all side by side.
+//! Batch operations. Items are processed independently and concurrently.
 
 use super::items::{wanted_for, weigh};
 use super::{ANSWER_BYTES, Call, Opened, consistency};
@@ -20,38 +20,37 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-/// Most reads of one batch under way at once. This bounds the items that wait in memory for their place in the
-/// answer.
+/// Maximum in-flight reads per batch. Bounds the items buffered for the response.
 const READS_AT_ONCE: usize = 25;
 
 /// One write of a batch, ready to be sent.
 struct EncodedWrite {
     key: Vec<u8>,
-    /// Nothing for a delete.
+    /// `None` for a delete.
     item: Option<Vec<u8>>,
 }
 
-/// What became of the items of a batch. The answer names the ones that could not be handled now, so that the client
-/// can ask again. The whole batch fails only if nothing was done, or if asking again would be useless.
+/// Tracks a batch's item outcomes. Unprocessed items are returned for the client to retry. The whole batch fails only
+/// if nothing succeeded or a retry cannot help.
 #[derive(Default)]
 struct Progress<'a> {
-    /// Whether the client will send the whole batch again if it fails, without anything being done twice.
+    /// Whether the client retries a failed batch idempotently.
     is_repeatable: bool,
     done: usize,
-    /// The table of the first item that was above what its table may use, and its error.
+    /// The table and error of the first throttled item.
     throttled: Option<(&'a TableRow, Error)>,
     /// The first one that failed for another reason.
     failed: Option<Error>,
 }
 
 impl<'a> Progress<'a> {
-    /// Takes the outcome for an item of a table; yields nothing if the client has to ask for the item again.
+    /// Records an item's outcome; returns `None` if it is unprocessed.
     ///
     /// # Errors
-    /// That of the whole batch.
+    /// If the whole batch must fail.
     fn take<T>(&mut self, table: &'a TableRow, outcome: Result<T, Error>) -> Result<Option<T>, ApiError> {
         match outcome {
-            // If the answer named this write as not done, the client would make it again under another name.
+            // If this write were reported as unprocessed, the client would repeat it with a new token.
             Err(error @ Error::OutcomeUnknown { .. }) if self.is_repeatable => Err(api_error(error)),
             Ok(done) => {
                 self.done += 1;
@@ -76,7 +75,7 @@ impl<'a> Progress<'a> {
         }
     }
 
-    /// Fails if nothing was done. That is a throttle only if every item was throttled; `throttle` makes its error.
+    /// Fails if no item succeeded. If all were throttled, `throttle` builds the error.
     fn check(self, throttle: impl FnOnce(&TableRow, Error) -> ApiError) -> Result<(), ApiError> {
         if self.done > 0 {
             return Ok(());
@@ -167,7 +166,7 @@ async fn collections<'a>(
     found
 }
 
-/// Opens the tables of a batch side by side; with each comes its first key, or an item that has it.
+/// Opens a batch's tables concurrently, each with its first key or item as the hint.
 pub(super) async fn open_all<'a>(
     call: &Call<'_>,
     asked: impl Iterator<Item = (&'a str, Option<&'a Attributes>)>,
@@ -178,14 +177,14 @@ pub(super) async fn open_all<'a>(
     all(asked.map(open)).await
 }
 
-/// A batch with all its writes ready, by table.
+/// A batch's encoded writes, by table.
 struct ReadyBatch {
     request: BatchWriteItem,
     tables: Vec<Arc<TableRow>>,
     encoded: Vec<Vec<EncodedWrite>>,
 }
 
-/// Makes the writes of all tables ready.
+/// Encodes the writes of all tables.
 fn encode_all(request: BatchWriteItem, tables: Vec<Arc<TableRow>>) -> Result<ReadyBatch, ApiError> {
     let mut encoded = Vec::with_capacity(tables.len());
     for ((_, writes), table) in request.writes.iter().zip(&tables) {
@@ -221,7 +220,7 @@ fn encode_writes(table: &TableRow, writes: &[BatchWrite]) -> Result<Vec<EncodedW
     Ok(encoded)
 }
 
-/// Writes one item of a batch; yields what that has used.
+/// Writes one item of a batch and returns its consumed capacity.
 async fn write_one(
     call: &Call<'_>,
     (client, table): (&Client, &Arc<TableRow>),
@@ -263,7 +262,7 @@ pub async fn get(call: &Call<'_>) -> Result<Answer, ApiError> {
     sized(bytes, answer).await
 }
 
-/// Reads the items of one table, some at a time, until the answer is full; `bytes` counts what is in it.
+/// Reads one table's items with bounded concurrency until the response is full; `bytes` tracks its size.
 async fn get_of_table<'a>(
     call: &Call<'_>,
     Opened { client, table }: &'a Opened,
@@ -307,7 +306,7 @@ async fn get_of_table<'a>(
 /// A future, and its result once it has one.
 type Running<F> = (Pin<Box<F>>, Option<<F as Future>::Output>);
 
-/// Runs futures side by side and yields their results in order.
+/// Runs futures concurrently and returns their results in order.
 pub(super) async fn all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
     let mut running: Vec<Running<F>> = futures.map(|future| (Box::pin(future), None)).collect();
     poll_fn(|context| {

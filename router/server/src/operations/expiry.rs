@@ -1,4 +1,4 @@
-//! The operation that has items of a table expire.
+//! The UpdateTimeToLive handler.
 
 use super::tables::{changing, named_row};
 use super::{ANSWER_BYTES, Call};

@@ -1,5 +1,4 @@
-//! Operations on items: each is one call of the native client, whatever the item. The functions that begin with `run` take
-//! requests that were read and checked, wherever they come from.
+//! Item operations, each one native client call. The `run` functions take already validated requests from any source.
 
 mod pages;
 
@@ -21,21 +20,21 @@ use evenkeel_model::key::encode_item_key;
 use evenkeel_model::{Attributes, encode_item};
 use std::pin::pin;
 
-/// What was found of an item.
+/// The result of a get.
 pub struct Found {
     /// The item, if there is one.
     pub item: Option<StoredItem>,
-    /// What reading it has used.
+    /// The consumed capacity.
     pub used: CapacityParts,
 }
 
-/// What a write has done.
+/// The result of a write.
 pub struct Written {
-    /// The item before. It may lack its attributes, unless the request returns them.
+    /// The old item. It may lack attributes unless the request returns them.
     pub old: Option<StoredItem>,
-    /// The item afterwards. It may lack its attributes, unless the request returns them.
+    /// The new item. It may lack attributes unless the request returns them.
     pub new: Option<StoredItem>,
-    /// What the write has used, if the request wants to know that.
+    /// The consumed capacity, if requested.
     pub used: CapacityParts,
 }
 
@@ -43,9 +42,9 @@ pub struct Written {
 pub struct PageFound {
     /// The items.
     pub page: ItemPage,
-    /// The key attributes of the item examined last, if there may be more behind it.
+    /// The last evaluated key, if more items may follow.
     pub next: Option<Attributes>,
-    /// What reading it has used.
+    /// The consumed capacity.
     pub used: CapacityParts,
 }
 
@@ -87,7 +86,7 @@ pub async fn put(call: &Call<'_>) -> Result<Answer, ApiError> {
     answer(call, &request.write, &request.item, &done, None).await
 }
 
-/// Replaces an item by `item`, which is the one of the request as [`encode_item`] made it.
+/// Puts `item`, the request's item encoded by [`encode_item`].
 pub async fn run_put(call: &Call<'_>, request: &request::PutItem, item: &[u8]) -> Result<Written, ApiError> {
     let opened = call.open(&request.write.table, || KeyHint::among(&request.item)).await?;
     let key = item_key(&opened.table.schema, &request.item)?;
@@ -116,7 +115,7 @@ pub async fn update(call: &Call<'_>) -> Result<Answer, ApiError> {
     answer(call, &request.write, &request.key, &done, Some(&request.named())).await
 }
 
-/// Changes an item, or makes it.
+/// Updates or creates an item.
 pub async fn run_update(call: &Call<'_>, request: &request::UpdateItem) -> Result<Written, ApiError> {
     let opened = call.open(&request.write.table, || KeyHint::among(&request.key)).await?;
     let key = exact_key(&opened.table.schema, &request.key)?;
@@ -128,8 +127,8 @@ pub async fn run_update(call: &Call<'_>, request: &request::UpdateItem) -> Resul
     write(call, &opened, &request.write, (&key, change), 0).await
 }
 
-/// What an answer has to tell of an item before or after a write, so that the write's capacity is known: its size, and all of
-/// it if there are indexes, which may hold parts of it.
+/// What the node must return of the old or new item to compute capacity: its size, or all of it if the table has
+/// indexes.
 pub(super) fn wanted_for(capacity: Capacity, table: &TableRow) -> Wanted {
     let duties = &table.duties;
     match capacity {
@@ -141,7 +140,7 @@ pub(super) fn wanted_for(capacity: Capacity, table: &TableRow) -> Wanted {
     }
 }
 
-/// Carries out a write. `new_bytes` is the size of the item that it leaves, if that is known beforehand.
+/// Executes a write. `new_bytes` is the new item's size, if known in advance.
 async fn write(
     call: &Call<'_>,
     Opened { client, table }: &Opened,
@@ -190,8 +189,8 @@ async fn write(
     Ok(Written { old: done.old, new: done.new, used })
 }
 
-/// How much data there is with the partition key of an item, if its table has local indexes. `attributes` have its key, maybe
-/// among others. It is only an estimate, so nothing fails without it.
+/// The size of an item's collection, if its table has local indexes. `attributes` include the key. It is only an
+/// estimate, so errors are ignored.
 pub(super) async fn weigh(
     Opened { client, table }: &Opened,
     attributes: &Attributes,
@@ -206,7 +205,7 @@ pub(super) async fn weigh(
     Some(CollectionSize { key: key.into_iter().collect(), bytes })
 }
 
-/// The answer to a write. `attributes` have the key of its item, and `named` are the paths that an update names.
+/// Builds a write response. `attributes` include the key, and `named` are the updated paths.
 async fn answer(
     call: &Call<'_>,
     request: &WriteRequest,

@@ -1,5 +1,4 @@
-//! Operations whose requests are statements. A statement becomes requests like any other once its table is open, and
-//! rights are checked before that.
+//! PartiQL operations. A statement is authorized, its table is opened, and it is then planned into ordinary requests.
 
 use super::batch::all;
 use super::items::{self, Found, PageFound, Written};
@@ -43,7 +42,7 @@ pub async fn execute(call: &Call<'_>) -> Result<Answer, ApiError> {
     Ok(Answer::done(out))
 }
 
-/// Opens the table of a statement for a sender who may do this with it.
+/// Checks permissions and opens a statement's table.
 async fn open(call: &Call<'_>, asked: &AskedStatement) -> Result<Opened, ApiError> {
     let statement = &asked.statement;
     call.caller.check(statement.operation(), call.region, asked)?;
@@ -88,7 +87,7 @@ struct Selected {
     bytes: usize,
 }
 
-/// Carries out the reads of a SELECT, one behind the other, until a page is full.
+/// Runs a SELECT's reads in order until the page is full.
 async fn read(
     call: &Call<'_>,
     selection: &Selection,
@@ -132,7 +131,7 @@ async fn read(
 }
 
 impl Selected {
-    /// Takes a page; yields how many items were examined for it, and the key behind which there may be more.
+    /// Adds a page, and returns its evaluated count and last evaluated key.
     fn take(&mut self, found: PageFound) -> (u64, Option<Attributes>) {
         let PageFound { page, next, used } = found;
         let examined = page.scanned();
@@ -143,7 +142,7 @@ impl Selected {
     }
 }
 
-/// Carries out a write; yields the item that it returns, and what it has used.
+/// Executes a write, and returns its item and consumed capacity.
 async fn write(
     call: &Call<'_>,
     request: TransactWrite,
@@ -177,7 +176,7 @@ async fn write(
     Ok((item, used))
 }
 
-/// A statement of several, ready to be carried out.
+/// A planned statement of a batch or transaction.
 struct Planned {
     client: Client,
     table: Arc<TableRow>,
@@ -214,7 +213,7 @@ async fn plan(call: &Call<'_>, asked: Result<&AskedStatement, &ApiError>) -> Res
     Ok(Planned { client, table, action })
 }
 
-/// Plans several statements side by side. Those that do not suit their tables get another look at these.
+/// Plans statements concurrently. On a schema mismatch, the table is looked up again.
 async fn plan_all(
     call: &Call<'_>,
     statements: &[Result<&AskedStatement, &ApiError>],
@@ -257,7 +256,7 @@ pub async fn execute_batch(call: &Call<'_>) -> Result<Answer, ApiError> {
     sized(bytes, answer).await
 }
 
-/// Whether all statements read or all write, each another item.
+/// Checks that the statements all read or all write, on distinct items.
 fn check_batch<'a>(planned: impl Iterator<Item = &'a Planned>) -> Result<(), ApiError> {
     let (mut items, mut reads, mut writes) = (HashSet::new(), false, false);
     let mut is_twice = false;
@@ -278,8 +277,8 @@ fn check_batch<'a>(planned: impl Iterator<Item = &'a Planned>) -> Result<(), Api
     }
 }
 
-/// Carries out a statement of a batch; yields what it has used, too, if it went well. A write is known by the hash of
-/// the request and the number of the statement when the request is repeated.
+/// Executes one batch statement, and returns its consumed capacity on success. A write's token derives from the request
+/// hash and the statement's index.
 async fn carry_out(
     call: &Call<'_>,
     planned: Result<Planned, ApiError>,

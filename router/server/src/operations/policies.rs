@@ -6,7 +6,7 @@ use crate::answer::Answer;
 use evenkeel_dynamodb::request::PolicyOfTable;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 
-/// PutResourcePolicy: refused, unless the router's configuration accepts settings without effect.
+/// PutResourcePolicy: rejected, unless the router's configuration accepts settings without effect.
 pub async fn put(call: &Call<'_>) -> Result<Answer, ApiError> {
     if !call.accept_without_effect {
         let text = "The operation PutResourcePolicy is not supported yet: policies are not enforced. Set \

@@ -1,4 +1,4 @@
-//! Point-in-time recovery: whether a table can be restored to any second, and from when to when.
+//! Point-in-time recovery: its status and restorable window.
 
 use super::{ANSWER_BYTES, Call};
 use crate::answer::{Answer, api_error};
@@ -12,7 +12,7 @@ use evenkeel_host::Objects;
 use evenkeel_model::Timestamp;
 use std::time::Duration;
 
-/// How long a change may take. What the archive lacks by then, it gets afterwards.
+/// Timeout of a settings change. Any remaining archiving continues afterwards.
 const CHANGED_WITHIN: Duration = Duration::from_secs(10);
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -50,12 +50,12 @@ fn answer(backups: &ContinuousBackups) -> Answer {
     Answer::done(out)
 }
 
-/// Refuses a request about the backups of a table that is not there.
+/// Rejects a backup request for a missing table.
 pub(super) async fn exists(call: &Call<'_>, table: &str) -> Result<(), ApiError> {
     call.client.describe_table(table).await.map(drop).map_err(|error| backing_up(table, error))
 }
 
-/// How a table is backed up all the time, after that was changed if a change is given.
+/// Applies the change, if any, and returns a table's continuous backup status.
 pub(super) async fn look(
     call: &Call<'_>,
     archive: &Archive,
@@ -74,8 +74,7 @@ pub(super) async fn look(
     Ok(backups)
 }
 
-/// What is left of a window without some times, if anything is: those at its beginning make it shorter, the others are
-/// yielded.
+/// Subtracts gaps from a window. Gaps at its start shorten it; the others are returned.
 fn cut_out((mut earliest, latest): Span, mut lacking: Vec<Span>) -> (Option<Span>, Vec<Span>) {
     lacking.sort_unstable();
     let mut gaps: Vec<Span> = Vec::new();
@@ -92,17 +91,17 @@ fn cut_out((mut earliest, latest): Span, mut lacking: Vec<Span>) -> (Option<Span
     ((earliest <= latest).then_some((earliest, latest)), gaps)
 }
 
-/// The time of a moment in milliseconds.
+/// Converts milliseconds to a timestamp.
 pub(super) fn timestamp(ms: u64) -> Timestamp {
     Timestamp(ms.saturating_mul(NS_PER_MS))
 }
 
-/// The moment of a time, in milliseconds.
+/// Converts a timestamp to milliseconds.
 pub(super) fn ms_of(time: Timestamp) -> u64 {
     time.0 / NS_PER_MS
 }
 
-/// The API's error for one that the cluster had with the backups of a table.
+/// Maps a cluster error in a backup operation to an API error.
 pub(super) fn backing_up(table: &str, error: Error) -> ApiError {
     match error {
         Error::TableNotFound { .. } => {

@@ -1,4 +1,4 @@
-//! Tables that begin with what another one held at a time, or with a backup.
+//! Restores tables from a point in time or a backup.
 
 use super::Call;
 use super::backups::{self, CUT_WITHIN};
@@ -25,7 +25,7 @@ pub async fn to_point_in_time(call: &Call<'_>) -> Result<Answer, ApiError> {
     is_free(call, &request.target).await?;
     let cut = call.client.within(CUT_WITHIN).cut_table(source, time).await;
     let cut = cut.map_err(|error| match error {
-        // The gap was not known yet when the time was looked at.
+        // The gap was not yet known when the time was validated.
         Error::Invalid { message } if time.is_some() => ApiError::new(ErrorKind::InvalidRestoreTime, message),
         error => backing_up(source, error),
     })?;
@@ -50,7 +50,7 @@ pub async fn from_backup(call: &Call<'_>) -> Result<Answer, ApiError> {
     restore(call, &request.target, &request.overrides, content).await
 }
 
-/// Refuses what takes point-in-time recovery if that is off.
+/// Fails unless point-in-time recovery is enabled.
 pub(super) fn need_recovery(backups: &ContinuousBackups, table: &str) -> Result<(), ApiError> {
     match backups.days {
         Some(_) => Ok(()),
@@ -89,7 +89,7 @@ fn restorable(backups: &ContinuousBackups, table: &str, at_ms: i64) -> Result<Ti
     }
 }
 
-/// Refuses to make a table if there is one of this name.
+/// Fails if the target table exists.
 async fn is_free(call: &Call<'_>, target: &str) -> Result<(), ApiError> {
     match exists(call, target).await {
         Ok(()) => Err(table_exists(target)),
@@ -102,9 +102,9 @@ fn table_exists(name: &str) -> ApiError {
     ApiError::new(ErrorKind::TableAlreadyExists, format!("Table already exists: {name}"))
 }
 
-/// What a table begins with.
+/// The source of a restore.
 struct Content<'a> {
-    /// The table that held it, as it was.
+    /// The source table's row at that time.
     row: &'a TableRow,
     time: Timestamp,
     parts: Vec<Part>,
@@ -136,16 +136,16 @@ async fn restore(
     };
     let made = call.client.restore_table(order).await.map_err(|error| match error {
         Error::TableExists { .. } => table_exists(target),
-        // It says what to do, and names no node.
+        // The message gives the remedy and names no node.
         Error::Internal { message } => unavailable(&message),
         other => api_error(other),
     })?;
-    // Small ones may be there already. Programs expect to wait for them.
+    // A small table may already be active, but clients expect CREATING.
     let begun = TableRow { status: TableStatus::Creating, ..made };
     created(call, &begun, RestoreSource { table: Some(table), backup }).await
 }
 
-/// The ARN of the table whose content another one is being given, if it is still there.
+/// The ARN of a restore's source table, if it still exists.
 pub(super) async fn source_arn(call: &Call<'_>, row: &TableRow) -> Result<Option<String>, ApiError> {
     let Some(restored) = row.settings.restored.filter(|_| row.status == TableStatus::Creating) else {
         return Ok(None);

@@ -1,7 +1,7 @@
-//! Operations on streams.
+//! Stream operations.
 //!
-//! A stream has a shard for each partition that has made records. When a partition is split, its shard ends, and each half
-//! begins one. All that is known of a reader is in its iterator, so any router goes on with it.
+//! A stream has one shard per partition that has written records. A split ends the parent's shard, and each child
+//! partition starts one. All reader state is in the iterator, so any router can continue a read.
 
 use super::{ANSWER_BYTES, Call, Opened};
 use crate::answer::{Answer, api_error, malformed};
@@ -59,8 +59,8 @@ async fn open(
     Ok((opened, stream))
 }
 
-/// The shards of a table's stream by their ids, which sort parents before the shards that have followed them. Who goes on
-/// behind one of them may be told what was there a moment ago, until that is at its end.
+/// A stream's shards by ID, which sorts parents before children. Later pages may use a recently cached list, until it
+/// is exhausted.
 async fn shards_of(
     Opened { client, table }: &Opened,
     after: Option<&str>,
@@ -77,7 +77,7 @@ pub async fn describe(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request = call.read(DescribeStream::parse).await?;
     let (opened, stream) = open(call, &request.stream, || request.stream.not_found()).await?;
     let limit = request.limit()?;
-    // Who seeks children has come to the end of their parent just now.
+    // A reader looking for children has just finished their parent, and needs a fresh list.
     let after = request.after.as_deref().filter(|_| request.parent.is_none());
     let shards = shards_of(&opened, after).await?;
     let parent = |shard: &FeedShard| {
@@ -108,7 +108,7 @@ pub async fn describe(call: &Call<'_>) -> Result<Answer, ApiError> {
     Ok(Answer::done(out))
 }
 
-/// What is not there, in the words of the operations that read shards.
+/// The not-found error of shard read operations.
 fn absent(what: &str) -> ApiError {
     let text = format!("Requested resource not found: {what} does not exist");
     ApiError::new(ErrorKind::ResourceNotFound, text)
@@ -140,13 +140,13 @@ pub async fn begin(call: &Call<'_>) -> Result<Answer, ApiError> {
     Ok(Answer::done(format!("{{\"ShardIterator\":\"{}\"}}", iterator.encode()).into_bytes()))
 }
 
-/// The first record that is wanted, and whether the reader must be told if it is gone.
+/// The first record to read, and whether it is an error if it was trimmed.
 fn place_in(shard: &FeedShard, place: ShardPlace) -> Result<(Turn, bool), ApiError> {
     let first = Turn::first_of(shard.begins.next());
     match place {
         ShardPlace::Oldest => Ok((first, false)),
         ShardPlace::Latest => Ok((Turn::first_of(shard.last.next()).max(first), false)),
-        // The number with which a shard begins stands for whatever is left of it.
+        // A shard's starting sequence number means its oldest retained record.
         ShardPlace::At(turn) if turn <= first => Ok((first, false)),
         ShardPlace::At(turn) if shard.ends.is_some_and(|end| turn.slot > end) => {
             Err(ApiError::invalid_values("Invalid SequenceNumber for the shard"))
@@ -173,7 +173,7 @@ pub async fn read(call: &Call<'_>) -> Result<Answer, ApiError> {
         return Err(ApiError::new(ErrorKind::TrimmedDataAccess, text));
     }
     let (region, partition, made_ms) = (call.region.to_owned(), iterator.partition, now_ms());
-    // Whoever falls behind from now on must be told what was missed.
+    // From here on, a reader that falls behind the trim point must get an error.
     let next = page.next.map(|from| ShardIterator { from, is_exact: true, made_ms, ..iterator }.encode());
     let records = page.changes;
     let bytes = records.iter().map(|(_, image)| image.len()).sum();
@@ -193,7 +193,7 @@ fn is_current(iterator: &ShardIterator, table: &TableRow) -> bool {
     (table.id, since) == (iterator.id, Some(iterator.stream))
 }
 
-/// The shard of an iterator, as far as it says what that is.
+/// Reconstructs a shard from the fields of an iterator.
 fn shard_at(iterator: &ShardIterator) -> FeedShard {
     FeedShard {
         lower: iterator.lower.clone(),
@@ -236,7 +236,7 @@ mod tests {
         answer
     }
 
-    /// Makes a table with a stream; yields the stream's ARN.
+    /// Creates a table with a stream and returns the stream's ARN.
     async fn make_ships(client: &Client) -> String {
         let create = r#"{"TableName":"ships","BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"name","KeyType":"HASH"}],"AttributeDefinitions":[{"AttributeName":"name","AttributeType":"S"}],"StreamSpecification":{"StreamEnabled":true,"StreamViewType":"KEYS_ONLY"}}"#;
         done(client, Operation::CreateTable, create).await;
@@ -278,7 +278,7 @@ mod tests {
         assert!(status == 400 && refusal.contains(&format!("Stream: {arn}0 not found")), "{refusal}");
     }
 
-    /// A cluster, and how often a partition of it was asked for its shards.
+    /// A cluster and a counter of its shard listing requests.
     async fn counting() -> (Cluster, Arc<AtomicUsize>) {
         let (cluster, asked) = (Cluster::start().await, Arc::<AtomicUsize>::default());
         let count = asked.clone();

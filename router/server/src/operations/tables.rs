@@ -10,7 +10,7 @@ use evenkeel_dynamodb::{ApiError, ErrorKind, resource_not_found};
 use evenkeel_model::catalogue::duties::index_table;
 use evenkeel_model::catalogue::{Duties, TableRow, TableStatus};
 
-/// How many names are read at once to find tables among those that the sender does not see.
+/// Names read per page when filtering tables by permission.
 const NAMES_AT_ONCE: usize = 100;
 
 /// CreateTable.
@@ -19,7 +19,7 @@ pub async fn create(call: &Call<'_>) -> Result<Answer, ApiError> {
     created(call, &make(call, request).await?, RestoreSource::default()).await
 }
 
-/// Makes a table; yields its row.
+/// Creates a table and returns its row.
 pub(super) async fn make(call: &Call<'_>, request: request::CreateTable) -> Result<TableRow, ApiError> {
     WithoutEffect::check(request.without_effect, call.accept_without_effect)?;
     let name = request.table.to_string();
@@ -41,7 +41,7 @@ pub(super) async fn make(call: &Call<'_>, request: request::CreateTable) -> Resu
     })
 }
 
-/// The answer that describes a table that was just made.
+/// The response for a newly created table.
 pub(super) async fn created(
     call: &Call<'_>,
     row: &TableRow,
@@ -86,7 +86,7 @@ pub async fn update(call: &Call<'_>) -> Result<Answer, ApiError> {
         false => call.client.update_full_table(name, change, settings, duties).await,
     };
     let row = changed.map_err(|error| match error {
-        // The table was ACTIVE a moment ago: another request has begun with an index since.
+        // The table was just ACTIVE, so a concurrent request has started an index change.
         Error::TableInUse { .. } if is_of_index && before.status == TableStatus::Active => {
             request::index_under_way()
         }
@@ -114,7 +114,7 @@ async fn duties_change(
     })
 }
 
-/// The hidden tables of a table's global indexes, in their order; nothing for those that are not there yet, or any more.
+/// The hidden tables of a table's global indexes, in order; `None` where one does not exist.
 async fn hidden_tables(client: &Client, table: &TableRow) -> Result<Vec<Option<TableRow>>, ApiError> {
     let names = table.duties.global.iter().map(|index| index_table(&table.name, &index.name));
     let found = all(names.map(|name| async move { client.describe_table(&name).await })).await;
@@ -126,7 +126,7 @@ async fn hidden_tables(client: &Client, table: &TableRow) -> Result<Vec<Option<T
     known.collect()
 }
 
-/// What is known of a table's global indexes, in their order.
+/// The throughput and statistics of a table's global indexes, in order.
 async fn figures(client: &Client, table: &TableRow) -> Result<Vec<IndexFigures>, ApiError> {
     let hidden = hidden_tables(client, table).await?;
     let figures = all(hidden.iter().map(|index| figures_of(client, index.as_ref()))).await;
@@ -139,11 +139,11 @@ async fn figures_of(client: &Client, index: Option<&TableRow>) -> Result<IndexFi
     Ok(IndexFigures { throughput: index.throughput, warm: Some(index.warm()), items, bytes })
 }
 
-/// How many items a table has, and their size; 0 while it is being made or deleted.
+/// A table's item count and size; 0 while it is being created or deleted.
 pub(super) async fn counts(client: &Client, table: &TableRow) -> Result<(u64, u64), ApiError> {
     match table.status {
         TableStatus::Active => match client.table_counts(table).await {
-            // It was deleted since its row was read. If it is that of an index, the table that is described is still there.
+            // Deleted since its row was read. If it was an index's table, the base table still exists.
             Err(Error::TableNotFound { .. }) => Ok((0, 0)),
             counted => counted.map_err(api_error),
         },
@@ -151,7 +151,7 @@ pub(super) async fn counts(client: &Client, table: &TableRow) -> Result<(u64, u6
     }
 }
 
-/// The answer that describes a table, as its member `name`.
+/// The response that describes a table, as its member `name`.
 async fn describe_as(name: &str, call: &Call<'_>, row: &TableRow) -> Result<Answer, ApiError> {
     let (counts, indexes) = (counts(call.client, row).await?, figures(call.client, row).await?);
     let source = restores::source_arn(call, row).await?;
@@ -250,7 +250,7 @@ pub async fn describe(call: &Call<'_>) -> Result<Answer, ApiError> {
     describe_as("Table", call, &row).await
 }
 
-/// ListTables: those that the sender has a right to.
+/// ListTables, filtered by the caller's permissions.
 pub async fn list(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request = call.read(request::ListTables::parse).await?;
     let (mut names, mut after) = (Vec::new(), request.after.as_deref().map(str::to_owned));

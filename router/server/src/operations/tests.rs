@@ -1,4 +1,4 @@
-//! Operations on a cluster in memory.
+//! Operations on an in-memory cluster.
 
 mod archives;
 
@@ -25,12 +25,12 @@ fn throughput() -> Throughput {
     Throughput::new(Arc::new(Live::with_throttle(false)), ShownTables::default())
 }
 
-/// The status and the body of the answer to a request.
+/// The status and the body of the response to a request.
 pub(super) async fn answer(client: &Client, operation: Operation, body: &str) -> (u16, String) {
     counted(&throughput(), client, operation, body).await
 }
 
-/// The same; what became of the request is counted as the front does it.
+/// Runs a request and counts its outcome like the HTTP front end.
 async fn counted(
     throughput: &Throughput,
     client: &Client,
@@ -40,7 +40,7 @@ async fn counted(
     carried_out(throughput, (client, None), operation, body).await
 }
 
-/// The same by a router that may know an archive.
+/// Runs a request with an optional archive.
 async fn carried_out(
     throughput: &Throughput,
     (client, archive): (&Client, Option<&Archive>),

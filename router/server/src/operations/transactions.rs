@@ -1,5 +1,4 @@
-//! Operations that write or read several items together. The functions that begin with `run` take requests that were read
-//! and checked, wherever they come from.
+//! Transaction operations. The `run` functions take already validated requests from any source.
 
 mod indexes;
 
@@ -36,22 +35,22 @@ use std::pin::pin;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// What a transaction has used of each table, by the name that the request has for it.
+/// A transaction's consumed capacity, by table name as given in the request.
 pub type Used = Vec<(String, CapacityParts)>;
 
 /// The tables of a transaction, each opened once.
 struct Tables {
-    /// They have the names by which the request calls them first.
+    /// The tables, under the name first used in the request.
     opened: Vec<(String, Opened)>,
-    /// The table of each item, as its place among them.
+    /// Each item's table, as an index into them.
     of_items: Vec<usize>,
 }
 
-/// What has become of a transaction that writes.
+/// The result of a write transaction.
 pub struct Done {
-    /// Whether all was done by an earlier request of the same name.
+    /// Whether an earlier request with the same token committed it.
     pub was_before: bool,
-    /// What it has used.
+    /// The consumed capacity.
     pub used: Used,
 }
 
@@ -70,14 +69,14 @@ pub async fn write(call: &Call<'_>) -> Result<Answer, ApiError> {
     Ok(Answer::done(out))
 }
 
-/// Makes the writes of several statements together or not at all.
+/// Executes the writes of several statements atomically.
 pub async fn run_writes(call: &Call<'_>, request: TransactWriteItems) -> Result<Done, ApiError> {
     let tables = Tables::of_writes(call, &request).await?;
     let (request, actions) = encoded(call, request, &tables).await?;
     carry_out(call, &tables, &request, &actions).await
 }
 
-/// Makes the actions of a request ready to be sent.
+/// Encodes a request's actions.
 async fn encoded(
     call: &Call<'_>,
     request: TransactWriteItems,
@@ -90,7 +89,7 @@ async fn encoded(
             encode(action, table, request.capacity).map_err(|error| unsuited(error, place, of_each.len()))
         });
         let actions = encoded.collect::<Result<Arc<[Transact]>, ApiError>>()?;
-        // All that is wrong above is told first, whatever the order of the actions.
+        // The errors above take precedence, regardless of action order.
         for (action, table) in request.actions.iter().zip(&of_each) {
             if let TransactWrite::Update(update) = action {
                 check_updated_values(table, &update.update)?;
@@ -126,8 +125,8 @@ fn encode(action: &TransactWrite, table: &Arc<TableRow>, capacity: Capacity) -> 
     Ok(Transact { table: table.clone(), key, kind, condition, return_old_on_failure })
 }
 
-/// The answer if an item does not suit its table. Some faults are those of the whole request; for others it alone has a
-/// reason.
+/// The error for an item that does not match its table. Some errors fail the whole request; others become that action's
+/// cancellation reason.
 fn unsuited(error: ApiError, place: usize, count: usize) -> ApiError {
     let of_request = ["cannot contain an empty", "Item size has exceeded", "Empty attribute name"];
     if error.kind != ErrorKind::Validation || of_request.iter().any(|text| error.message.contains(text)) {
@@ -138,7 +137,7 @@ fn unsuited(error: ApiError, place: usize, count: usize) -> ApiError {
     cancelled(reasons)
 }
 
-/// The error of a transaction that is not carried out, by what there is to say of each action.
+/// The cancellation error, from each action's reason.
 pub fn cancelled(reasons: Vec<Cancellation<'_>>) -> ApiError {
     reply::cancelled(reasons).unwrap_or_else(malformed)
 }
@@ -154,7 +153,7 @@ fn check_distinct<'a>(mut items: impl Iterator<Item = (TableId, &'a [u8])>) -> R
     }
 }
 
-/// Has the cluster write everything or nothing.
+/// Executes the transaction.
 async fn carry_out(
     call: &Call<'_>,
     tables: &Tables,
@@ -179,7 +178,7 @@ async fn carry_out(
             vec![0; uses.len()]
         }
     };
-    // If nobody knows whether it was done, what was taken stands.
+    // If the outcome is unknown, the charge stays.
     if !matches!(done, Err(Error::OutcomeUnknown { .. })) {
         charges.settle(units.iter().copied().map(Units::whole));
     }
@@ -193,7 +192,7 @@ async fn carry_out(
             Ok(Done { was_before: false, used })
         }
         Ok(Transacted::Before) => {
-            // As in DynamoDB, which looks whether the items are there.
+            // As in DynamoDB, which reads the items.
             let read = actions.iter().map(|action| read_half_units(new_bytes(action), true));
             Ok(Done { was_before: true, used: tables.used(tables.units(read)) })
         }
@@ -213,7 +212,7 @@ async fn carry_out(
     }
 }
 
-/// What the transaction is known by when the request is repeated, by its sender's will or because an SDK had no answer.
+/// The transaction's idempotency identity, for retries by the application or its SDK.
 fn name_of(call: &Call<'_>, token: Option<&str>, actions: &[Transact]) -> Option<TransactName> {
     let token = match token {
         Some(token) => xxh3_128(token.as_bytes()),
@@ -225,7 +224,7 @@ fn name_of(call: &Call<'_>, token: Option<&str>, actions: &[Transact]) -> Option
     Some(TransactName::new(token, actions))
 }
 
-/// Why an action was not carried out. Statements put an item only where there is none.
+/// An action's cancellation reason. A put from a statement is always an INSERT.
 fn cancellation<'r>(call: &Call<'_>, action: &TransactWrite, reason: &'r TransactReason) -> Cancellation<'r> {
     let text = || reason.message.clone();
     let is_insert =
@@ -251,7 +250,7 @@ pub async fn get(call: &Call<'_>) -> Result<Answer, ApiError> {
     run_reads(call, request, shown).await
 }
 
-/// Reads several items as of one moment, and answers with them, each as `shown` says.
+/// Reads a snapshot of several items and responds with each projected by `shown`.
 pub async fn run_reads(
     call: &Call<'_>,
     request: TransactGetItems,
@@ -267,7 +266,7 @@ pub async fn run_reads(
     sized(found_bytes, answer).await
 }
 
-/// The items of a request in its order, all as of one moment.
+/// Reads a snapshot of a request's items, in order.
 async fn read_together(
     call: &Call<'_>,
     request: &TransactGetItems,
@@ -311,7 +310,7 @@ impl Tables {
         Tables::open(call, items).await
     }
 
-    /// Opens the tables of items; with each item comes its key, maybe among others of its attributes.
+    /// Opens the items' tables. Each item comes with attributes that include its key.
     async fn open<'a>(
         call: &Call<'_>,
         items: impl Iterator<Item = (&'a TableName, &'a Attributes)>,
@@ -339,8 +338,7 @@ impl Tables {
         self.of_items.iter().map(|place| self.opened[*place].1.table.clone()).collect()
     }
 
-    /// The units that items use of each table. Together they cost twice as much as one by one, so what would be half a unit is
-    /// a whole one.
+    /// The units consumed per table. Transactions cost double, so each half unit becomes a whole one.
     fn units(&self, half_units: impl Iterator<Item = u64>) -> Vec<u64> {
         let mut units = vec![0; self.opened.len()];
         for (place, half_units) in self.of_items.iter().zip(half_units) {
@@ -349,20 +347,20 @@ impl Tables {
         units
     }
 
-    /// The same, as it is taken.
+    /// The units in the form used for charging.
     fn uses(&self, units: Vec<u64>) -> Vec<(Arc<TableRow>, Units)> {
         let tables = self.opened.iter().map(|(_, opened)| opened.table.clone());
         tables.zip(units.into_iter().map(Units::whole)).collect()
     }
 
-    /// The same, as it is told.
+    /// The units in the form used in responses.
     fn used(&self, units: Vec<u64>) -> Used {
         let names = self.opened.iter().map(|(name, _)| name.clone());
         names.zip(units).map(|(name, units)| (name, CapacityParts::of_table(2 * units))).collect()
     }
 
-    /// The API's error for one of the client's. If throughput is used up, each item of that table has this as its reason, or
-    /// each one if nobody knows whose it was.
+    /// Maps a client error to an API error. A throttle becomes the reason of each item in that table, or of all items
+    /// if the table is unknown.
     fn refused(&self, call: &Call<'_>, table: Option<usize>, error: Error) -> ApiError {
         if !matches!(error, Error::Throttled { .. }) {
             return api_error(error);

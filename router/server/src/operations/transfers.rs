@@ -67,7 +67,7 @@ pub async fn export(call: &Call<'_>) -> Result<Answer, ApiError> {
     Ok(described(JobKind::Export, begun.await?))
 }
 
-/// What an export says of itself.
+/// The export's summary manifest.
 fn about(request: &ExportTable, state: &ExportState, times: &Times) -> About {
     let asked = |name: &str| request.asked.get(name).and_then(Value::as_str).map(str::to_owned);
     About {
@@ -83,19 +83,19 @@ fn about(request: &ExportTable, state: &ExportState, times: &Times) -> About {
     }
 }
 
-/// The last time before a moment.
+/// The last timestamp before this millisecond.
 fn before(ms: u64) -> Timestamp {
     Timestamp(timestamp(ms).0.saturating_sub(1))
 }
 
-/// Which content is exported.
+/// The time bounds of an export.
 #[derive(Debug, PartialEq, Eq)]
 struct Times {
-    /// As of when it is, in milliseconds since the Unix epoch.
+    /// The export time, in Unix milliseconds.
     at_ms: u64,
-    /// The last time that counts; nothing for now.
+    /// The last included timestamp; `None` for now.
     last: Option<Timestamp>,
-    /// Of an incremental export: when it begins, and whether items are shown as they were by then.
+    /// For an incremental export: its start, and whether to include old images.
     since: Option<(u64, bool)>,
 }
 
@@ -131,7 +131,7 @@ impl Times {
     }
 }
 
-/// Why there is no incremental export of a period, whatever the archive has; the texts are DynamoDB's.
+/// Validates an incremental export's period, independently of the archive, with DynamoDB's messages.
 fn period_fault((from_ms, to_ms): (u64, u64), created_ms: u64, now_ms: u64) -> Option<String> {
     let at = |ms| time_text(ms).replace(".000Z", "Z");
     let length = "Difference between export period from time and export period to time is";
@@ -182,7 +182,7 @@ pub async fn import(call: &Call<'_>) -> Result<Answer, ApiError> {
     match begun.await {
         Ok(begun) => Ok(described(JobKind::Import, begun)),
         Err(error) => {
-            // Whoever tries again wants to make it.
+            // Delete the table, so that a retry can create it.
             let _ = call.client.delete_table(&row.name).await;
             Err(error)
         }
@@ -210,7 +210,7 @@ async fn describe(
     Ok(described(kind, found.ok_or_else(|| no_such_job(arn, &job.asked))?))
 }
 
-/// ListExports: those of tables that the sender has a right to.
+/// ListExports, filtered by the caller's permissions.
 pub async fn list_exports(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request = call.read(ListJobs::parse_exports).await?;
     let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Export);
@@ -220,7 +220,7 @@ pub async fn list_exports(call: &Call<'_>) -> Result<Answer, ApiError> {
     Ok(Answer::done(out))
 }
 
-/// ListImports: those of tables that the sender has a right to.
+/// ListImports, filtered by the caller's permissions.
 pub async fn list_imports(call: &Call<'_>) -> Result<Answer, ApiError> {
     let request = call.read(ListJobs::parse_imports).await?;
     let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Import);

@@ -1,4 +1,4 @@
-//! What a transaction uses of several tables at once.
+//! Throughput charges of transactions across several tables.
 
 use super::{Charge, Throughput};
 use evenkeel_admission::Way;
@@ -8,14 +8,14 @@ use evenkeel_model::catalogue::TableRow;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// What was taken of each table. If nobody settles it, that stands.
+/// The up-front charge for each table. It stays unless settled.
 pub struct Charges<'a>(Vec<Charge<'a>>);
 
 impl Throughput {
-    /// Takes units of several tables, or of none of them. `now` is a moment not long ago.
+    /// Takes units from all tables or none. `now` is a recent instant.
     ///
     /// # Errors
-    /// [`Error::Throttled`], with the place of the table that has nothing left.
+    /// [`Error::Throttled`], with the index of the throttled table.
     pub async fn take_each<'a>(
         &'a self,
         way: Way,
@@ -37,7 +37,7 @@ impl Throughput {
 }
 
 impl Charges<'_> {
-    /// Corrects what was taken to what each table has cost, in the same order.
+    /// Adjusts each table's charge to its actual cost, in the same order.
     pub fn settle(self, costs: impl IntoIterator<Item = Units>) {
         for (charge, cost) in self.0.into_iter().zip(costs) {
             charge.settle(&Ok(cost), |cost| Some(*cost));

@@ -1,4 +1,4 @@
-//! What has become of items between two times.
+//! Computes item changes between two points in time.
 
 use evenkeel_archive_format::Item;
 use evenkeel_model::aside::is_item;
@@ -15,11 +15,11 @@ pub struct Items {
     page: IntoIter<Item>,
 }
 
-/// Where they come from.
+/// The sending side of an item stream.
 pub struct Pages(mpsc::Sender<Vec<Item>>);
 
 impl Pages {
-    /// Hands pages on until nobody wants them any more.
+    /// Forwards pages until the receiver is dropped.
     pub fn taker(self) -> impl AsyncFnMut(Vec<Item>) -> ControlFlow<()> {
         async move |page: Vec<Item>| match self.0.send(page).await {
             Ok(()) => ControlFlow::Continue(()),
@@ -45,7 +45,7 @@ impl Items {
     }
 }
 
-/// Gives out each item that is not the same at both times: as it was, and as it is.
+/// Emits the old and new image of each item that differs.
 ///
 /// # Errors
 /// Those of `take`.
@@ -65,7 +65,7 @@ pub async fn merge<E>(
         let before = if order.is_le() { replace(&mut next_old, old.next().await) } else { None };
         let after = if order.is_ge() { replace(&mut next_new, new.next().await) } else { None };
         let is_same = match (&before, &after) {
-            // Headers say when an item was written.
+            // Item headers hold the write time.
             (Some(before), Some(after)) => {
                 before.image.get(HEADER_BYTES..) == after.image.get(HEADER_BYTES..)
             }
@@ -91,7 +91,7 @@ mod tests {
         Item { key: key.into(), image: image.into() }
     }
 
-    /// What comes out: the values of each item before and afterwards.
+    /// The old and new image of each changed item.
     async fn merged(old: Vec<Vec<Item>>, new: Vec<Vec<Item>>) -> Vec<[Option<Item>; 2]> {
         let (old_pages, old_items) = Items::channel();
         let (new_pages, new_items) = Items::channel();

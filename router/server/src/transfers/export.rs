@@ -1,4 +1,4 @@
-//! An export: what the archive has of a table as of one time, written to files in a bucket.
+//! Exports a table as of one time from the archive to a bucket.
 
 use super::changes::{Items, merge};
 use super::running::{Calm, Running, calm};
@@ -20,49 +20,49 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// How long the archive may take to get the last entries of the table.
+/// Timeout for archiving the table's latest entries.
 const CUT_WITHIN: Duration = Duration::from_secs(15 * 60);
 /// Partitions that are read at the same time.
 const PARTS_AT_ONCE: usize = 2;
-/// Memory for the newest items of each. What does not fit goes to the disk.
+/// Memory for each partition's newest items; the rest spills to disk.
 const MEMORY_BYTES: usize = 32 * 1024 * 1024;
 
 /// A table to be exported.
 pub struct ExportOrder {
-    /// The way to the cluster.
+    /// The native client.
     pub client: Client,
     /// The table's name.
     pub table: String,
     /// Its id.
     pub id: TableId,
-    /// The last time that counts; nothing for now.
+    /// The last included timestamp; `None` for now.
     pub time: Option<Timestamp>,
-    /// Of an incremental export: the last time before it, and whether items are shown as they were then.
+    /// For an incremental export: the last timestamp before its period, and whether to include old images.
     pub since: Option<(Timestamp, bool)>,
     /// The bucket.
     pub bucket: String,
-    /// Where its files are in there.
+    /// Its location in the bucket.
     pub place: ExportPlace,
     /// How items are written.
     pub format: ExportFormat,
-    /// What the export says of itself, but for when it ended.
+    /// The summary manifest, except for the end time.
     pub about: About,
 }
 
 /// Why an export ends early.
 enum Fault {
-    /// An object of the archive is damaged, and that showed too late. The next attempt does without it.
+    /// An archive object turned out to be corrupt after output had begun. The next attempt avoids it.
     Spoilt(String),
     /// It cannot succeed.
     Failed(Failure),
 }
 
-/// Why an export or import was given up, with a code for programs.
+/// A job failure with a machine-readable code.
 pub(super) fn failure(code: &'static str, text: impl ToString) -> Failure {
     Failure { failure_code: code, failure_message: text.to_string() }
 }
 
-/// The same if the bucket does not take a file, or give one out.
+/// The job failure for a bucket read or write error.
 pub(super) fn bucket_failure(error: ObjectError) -> Failure {
     failure("BucketFailed", error)
 }
@@ -84,19 +84,19 @@ fn random() -> u64 {
 struct Attempt<'a> {
     order: &'a ExportOrder,
     schema: &'a KeySchema,
-    /// The last time that counts.
+    /// The last included timestamp.
     time: Timestamp,
     archive: &'a Calm,
     bucket: &'a Calm,
-    /// Objects of the archive that are damaged.
+    /// Corrupt archive objects to avoid.
     without: &'a BTreeSet<String>,
-    /// For what does not fit into memory, and how many folders it has.
+    /// The spill directory, and its number of subdirectories.
     scratch: &'a TempDir,
     folders: Cell<u64>,
     export: RefCell<Export<fn() -> u64>>,
-    /// The data files that are there.
+    /// The data files written so far.
     written: RefCell<Vec<String>>,
-    /// Whether nothing can come of it any more.
+    /// Whether the attempt has already failed.
     is_void: Cell<bool>,
 }
 
@@ -104,11 +104,11 @@ impl ExportOrder {
     /// Writes the export.
     ///
     /// # Errors
-    /// Why it was given up. Only files are left then that name no others.
+    /// The failure. No file that references others is left behind.
     pub async fn run(mut self, running: &Running<ExportState>) -> Result<(), Failure> {
         let TableCut { table, time, parts } = self.cut().await?;
         if self.time.is_none() {
-            // By the cluster's clock. Incremental exports go on from there, and must miss nothing.
+            // Use the cluster's clock: incremental exports continue from here, and must miss nothing.
             self.about.time_ms = time.0 / 1_000_000;
             running.state.borrow_mut().export_time = Moment(self.about.time_ms);
         }
@@ -149,7 +149,7 @@ impl ExportOrder {
         Ok(())
     }
 
-    /// Has the archive take all that counts.
+    /// Creates the restore point to export.
     async fn cut(&self) -> Result<TableCut, Failure> {
         let cut = self.client.within(CUT_WITHIN).cut_table(&self.table, self.time).await;
         let cut = cut.map_err(|error| failure("ArchiveFailed", told(&error)))?;
@@ -165,7 +165,7 @@ async fn put(bucket: &Calm, file: File) -> Result<(), ObjectError> {
 }
 
 impl Attempt<'_> {
-    /// Writes the data files, but for the last one. If that fails, those that are there are deleted.
+    /// Writes all data files but the last. On failure, deletes those written.
     async fn write(&self, parts: &[Part]) -> Result<(), Fault> {
         let writing = parts.iter().map(|part| async move {
             if self.is_void.get() {
@@ -181,21 +181,21 @@ impl Attempt<'_> {
         let written: Result<(), Fault> = at_most(PARTS_AT_ONCE, writing).await.into_iter().collect();
         if self.is_void.get() {
             for name in self.written.take() {
-                // Nothing names it.
+                // No manifest references it.
                 let _ = self.bucket.delete(&name).await;
             }
         }
         written
     }
 
-    /// What a part of the table held at a time.
+    /// Selects a part of the table as of a time.
     fn wanted(&self, part: &Part, time: Timestamp) -> Wanted {
         let source = Source { time, ..part.source };
         let without = self.without.clone();
         Wanted { without, ..Wanted::of(&source, &part.lower, part.upper.as_deref()) }
     }
 
-    /// Gives the items of a part out, until `take` has enough.
+    /// Emits a part's items until `take` stops.
     async fn read(
         &self,
         wanted: &Wanted,
@@ -230,7 +230,7 @@ impl Attempt<'_> {
         let (new, new_items) = Items::channel();
         let (wanted_old, wanted_new) = (self.wanted(part, before), self.wanted(part, part.source.time));
         let merged = merge(old_items, new_items, async |old, new| self.add_change(old, new).await);
-        // Without one of the times the lines would be wrong. So everything ends with the first failure.
+        // The diff needs both snapshots, so the first failure aborts everything.
         let (reading_old, reading_new) =
             (self.read(&wanted_old, old.taker()), self.read(&wanted_new, new.taker()));
         tokio::try_join!(reading_old, reading_new, merged).map(drop)
@@ -240,7 +240,7 @@ impl Attempt<'_> {
         let old = old.as_ref().map(view).transpose()?;
         let new = new.as_ref().map(view).transpose()?;
         let Some(keyed) = new.as_ref().or(old.as_ref()) else { return Ok(()) };
-        // Of a deletion nothing is left that says when it was.
+        // A deletion leaves no timestamp.
         let written = new.as_ref().map_or(self.time, |item| item.header().timestamp);
         let has_old = self.order.since.is_some_and(|(_, has_old)| has_old);
         let change = ItemChange {
@@ -261,7 +261,7 @@ impl Attempt<'_> {
         put(self.bucket, file).await.map_err(|error| Fault::Failed(bucket_failure(error)))
     }
 
-    /// Writes the files that are missing; yields the number of items, and their size.
+    /// Writes the remaining files, and returns the item count and size.
     async fn finish(self) -> Result<(u64, u64), Failure> {
         let export = self.export.into_inner();
         let counts = (export.items(), export.bytes());

@@ -35,15 +35,15 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Files to be imported.
 pub struct ImportOrder {
-    /// The way to the cluster.
+    /// The native client.
     pub client: Client,
     /// The new table.
     pub table: TableRow,
     /// The bucket.
     pub bucket: String,
-    /// What the names of the files begin with.
+    /// The object key prefix.
     pub prefix: String,
-    /// What they are written in.
+    /// The file format.
     pub format: ImportFormat,
 }
 

@@ -1,4 +1,4 @@
-//! What is known of exports and imports, as the archive keeps it.
+//! Export and import records in the archive.
 
 use crate::archive::{Archive, Sought, now_ms, store_error};
 use evenkeel_archive_format::names::{JobKind, jobs};
@@ -9,11 +9,11 @@ use evenkeel_model::{AttributeValue, ItemView, JobId, Number, encode_item};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// If nothing was heard for so long of who runs an export or import, it is gone.
+/// A job without a heartbeat for this long has failed.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// For how long a repeated request finds what the first one has begun.
+/// The idempotency window of a request.
 const REPEATED_WITHIN: Duration = Duration::from_secs(8 * 3600);
-/// For how long exports and imports are described.
+/// Retention of job records.
 const KEPT: Duration = Duration::from_secs(90 * 24 * 3600);
 
 /// An export or import.
@@ -21,14 +21,14 @@ const KEPT: Duration = Duration::from_secs(90 * 24 * 3600);
 pub struct Record {
     /// The request.
     pub asked: Asked,
-    /// What is told of it.
+    /// The job's description.
     pub description: Asked,
     /// When this was written, in milliseconds since the Unix epoch.
     pub told_ms: u64,
 }
 
 impl Record {
-    /// The record as a stored item. Attributes that a program does not know are nothing to it.
+    /// Encodes the record as an item. Readers ignore unknown attributes.
     pub fn encode(&self) -> Vec<u8> {
         let text = |members: &Asked| AttributeValue::S(Value::Object(members.clone()).to_string());
         let told = AttributeValue::N(Number::from(self.told_ms));
@@ -51,7 +51,7 @@ impl Record {
         Some(Record { asked: members("asked")?, description: members("description")?, told_ms })
     }
 
-    /// What is told of it at a time.
+    /// The description as of this time.
     fn described(self, kind: JobKind, now_ms: u64) -> Asked {
         let Record { mut description, told_ms, .. } = self;
         let is_lost = told_ms + (SILENCE_MAX.as_millis() as u64) < now_ms;
@@ -74,7 +74,7 @@ impl Record {
     }
 }
 
-/// The member of a description that says how far it is.
+/// The name of a description's status member.
 fn status_of(kind: JobKind) -> &'static str {
     match kind {
         JobKind::Export => "ExportStatus",
@@ -112,7 +112,7 @@ impl<'a> Jobs<'a> {
             Ok(object) => {
                 let record = Record::decode(&object);
                 if record.is_none() {
-                    // It hides no others.
+                    // One undecodable record must not hide the others.
                     tracing::warn!(name, "cannot decode an export or import record");
                 }
                 Ok(record)
@@ -125,17 +125,17 @@ impl<'a> Jobs<'a> {
     /// The description of the one with this id, if it is about this table.
     ///
     /// # Errors
-    /// The archive does not do its part.
+    /// If the object store fails.
     pub async fn find(&self, id: JobId, table: &str) -> Result<Option<Asked>, ApiError> {
         let found = self.read(id).await?.map(|record| record.described(self.kind, now_ms()));
         Ok(found.filter(|description| table_of(description) == table))
     }
 
-    /// The descriptions that a request asks for, the oldest first, of tables that its sender sees. If there may be more,
-    /// also the last one that was looked at.
+    /// Lists descriptions, oldest first, for tables visible to the caller. If there may be more, also returns the last
+    /// one scanned.
     ///
     /// # Errors
-    /// The archive does not do its part.
+    /// If the object store fails.
     pub async fn list(
         &self,
         request: &ListJobs,
@@ -154,10 +154,10 @@ impl<'a> Jobs<'a> {
         sought.find(&self.archive.store, read).await
     }
 
-    /// The description of what this request has begun before, if its sender repeats it.
+    /// The description of the job that this request already started, if it is a retry.
     ///
     /// # Errors
-    /// Another request had the same ClientToken, or the archive does not do its part.
+    /// If a different request used the same ClientToken, or the object store fails.
     pub async fn repeated(&self, asked: &Asked) -> Result<Option<Asked>, ApiError> {
         let Some(token) = asked.get("ClientToken") else { return Ok(None) };
         let from_ms = Some(now_ms().saturating_sub(REPEATED_WITHIN.as_millis() as u64));
@@ -177,10 +177,10 @@ impl<'a> Jobs<'a> {
         Ok(Some(record.described(self.kind, now_ms())))
     }
 
-    /// Forgets those that were asked for long ago.
+    /// Deletes expired records.
     ///
     /// # Errors
-    /// The archive does not do its part. The next one goes on.
+    /// If the object store fails. The next run continues.
     pub(super) async fn tidy(&self) -> Result<(), ApiError> {
         let to_ms = Some(now_ms().saturating_sub(KEPT.as_millis() as u64));
         let sought = Sought { folder: &self.folder, after: None, from_ms: None, to_ms, limit: usize::MAX };

@@ -7,9 +7,9 @@ use std::io::{self, Read};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// Bytes that are asked for at a time.
+/// Bytes per range request.
 const CHUNK_BYTES: u64 = 8 * 1024 * 1024;
-/// Pauses between attempts while the store does not answer, in seconds.
+/// Retry delays in seconds while the store is unavailable.
 const PAUSES_S: [u64; 5] = [1, 2, 4, 8, 15];
 
 /// An object that is being read. Not to be read on a thread of the runtime.
@@ -18,9 +18,9 @@ pub struct Remote {
     runtime: Handle,
     name: String,
     bytes: u64,
-    /// How many were received.
+    /// Bytes received.
     received: u64,
-    /// What was not given out yet.
+    /// Buffered bytes not yet read.
     held: Bytes,
 }
 

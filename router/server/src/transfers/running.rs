@@ -1,4 +1,4 @@
-//! The thread of an export or import, and what it tells the archive of itself.
+//! The thread of an export or import, and its heartbeats to the archive.
 
 use super::export::failure;
 use super::record::{Jobs, Record};
@@ -21,15 +21,15 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
-/// How often it is told that somebody still works.
+/// The heartbeat interval.
 const TOLD_EVERY: Duration = Duration::from_secs(10);
 
-/// What becomes of an export or import.
+/// The state of an export or import.
 pub trait State: Serialize + Send + 'static {
-    /// Which of them it is.
+    /// The kind of job.
     const KIND: JobKind;
 
-    /// It is over, and was given up if there is a failure.
+    /// Marks the job completed or failed.
     fn end(&mut self, at: Moment, failure: Option<Failure>);
 }
 
@@ -53,33 +53,32 @@ impl State for ImportState {
     }
 }
 
-/// A store whose calls are tried again.
+/// A store with retries.
 pub type Calm = Patient<Store, TokioRuntime>;
 
-/// A store whose calls are tried again, on the thread with this runtime.
+/// Wraps a store with retries on this runtime's thread.
 pub fn calm(store: Store, runtime: TokioRuntime) -> Calm {
     Patient::new(store, runtime, CourierLimits::default())
 }
 
 /// An export or import that runs here.
 pub struct Running<S> {
-    /// The way to the archive.
+    /// The archive handle.
     pub archive: Archive,
-    /// What tasks of this thread run on.
+    /// This thread's runtime.
     pub runtime: TokioRuntime,
-    /// What has become of it so far.
+    /// The current state.
     pub state: RefCell<S>,
-    /// Hears of the end of another thread that works for this one, and with its connections.
+    /// Signals the exit of a helper thread that uses this thread's connections.
     pub helper: RefCell<Option<oneshot::Receiver<()>>>,
     id: JobId,
     asked: Asked,
 }
 
-/// Writes down that an export or import has begun, and begins it. Yields its description. `place` is one
-/// [among those under way](Archive::place_for_job).
+/// Records and starts a job, and returns its description. `place` is its concurrency permit.
 ///
 /// # Errors
-/// The archive does not do its part.
+/// If the object store fails.
 pub async fn begin<S: State>(
     (archive, place): (&Archive, OwnedSemaphorePermit),
     id: JobId,
@@ -90,7 +89,7 @@ pub async fn begin<S: State>(
     let fault = |error: String| {
         ApiError::new(ErrorKind::InternalServerError, "The router cannot start the job").because(error)
     };
-    // Connections belong to the thread that has made them.
+    // Connections belong to the thread that opened them.
     let own = archive.another().map_err(|error| fault(error.to_string()))?;
     let description = described(&asked, &state);
     let record = Record { asked: asked.clone(), description: description.clone(), told_ms: now_ms() };
@@ -116,10 +115,10 @@ impl<S: State> Running<S> {
             over.notify_one();
             done
         };
-        // What is told last must not be overtaken. So nothing is being told when this ends.
+        // A late heartbeat must not overwrite the final state, so none is in flight when this ends.
         let telling = async {
             while self.runtime.within(TOLD_EVERY, over.notified()).await.is_none() {
-                // If this goes on, others will see that nobody speaks.
+                // If this keeps failing, other routers notice the missing heartbeats.
                 let _ = self.tell(&store, &name).await;
             }
         };
@@ -141,7 +140,7 @@ impl<S: State> Running<S> {
         if let Err(error) = self.tell(&store, &name).await {
             tracing::warn!(name, "cannot record the result of an export or import: {error}");
         }
-        // Another one will do it.
+        // On failure, a later job cleans up.
         let _ = jobs.tidy().await;
         let helper = self.helper.take();
         if let Some(over) = helper {

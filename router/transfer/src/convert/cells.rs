@@ -1,7 +1,7 @@
-//! Cells of a table of text to the attributes of one item.
+//! Converts a CSV row to an item.
 //!
-//! A cell has no type of its own: keys of the table and its indexes have their declared types, other columns the one
-//! that the caller or the header gives, or S. An empty cell is an attribute that the item does not have.
+//! Cells are untyped. Table and index keys have their declared types; other columns have the type given by the caller
+//! or header, or S. An empty cell is an absent attribute.
 
 use super::{Change, LineError, ValueError, has_too_many_values, plain_value, put, sorted_set, typed_value};
 use base64::Engine as _;
@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 /// What a cell is read as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CellType {
-    /// Text, as it stands.
+    /// Verbatim text.
     S,
     /// A number with a decimal point.
     N,
@@ -72,10 +72,10 @@ pub fn row_labels(columns: &[Column]) -> usize {
     columns.iter().take_while(|column| column.name.is_empty()).count()
 }
 
-/// The item in a row, checked against the table's schema and the limits of an item.
+/// Converts a row to an item, validated against the schema and item limits.
 ///
 /// # Errors
-/// The first thing that keeps the row from being an item of the table.
+/// The first validation error.
 pub fn change<'a>(
     columns: &[Column],
     cells: impl ExactSizeIterator<Item = &'a str>,
@@ -84,7 +84,7 @@ pub fn change<'a>(
     let (count, mut bytes) = (cells.len(), 0);
     let mut attributes = Vec::with_capacity(columns.len());
     for (at, cell) in cells.enumerate().skip(row_labels(columns)).filter(|(_, cell)| !cell.is_empty()) {
-        // Programs that end rows with a delimiter write cells that no column has; they are empty.
+        // A trailing delimiter produces empty cells without a column.
         let Some(Column { name, cell_type }) = columns.get(at).filter(|column| !column.name.is_empty())
         else {
             return Err(LineError::NoColumn { cell: at + 1 });
@@ -104,10 +104,10 @@ pub fn change<'a>(
     put(Attributes::new(attributes), schema)
 }
 
-/// The value in a cell.
+/// Parses a cell.
 ///
 /// # Errors
-/// It is none of this type.
+/// If it is not of this type.
 pub fn value(cell: &str, cell_type: CellType) -> Result<AttributeValue, ValueError> {
     Ok(match cell_type {
         CellType::S => AttributeValue::S(cell.to_owned()),

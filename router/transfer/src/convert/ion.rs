@@ -1,12 +1,12 @@
-//! One top-level value of Amazon Ion to what it does to a table, as DynamoDB exports and imports it:
+//! Converts a top-level Amazon Ion value in DynamoDB's export format to a change:
 //!
 //! ```text
 //! {Item:{pk:"a",n:103.,seats:$dynamodb_NS::[1.,2.],photo:{{AAE=}}}}
 //! {Record:{Keys:{pk:"a"},Metadata:{…},OldImage:{…},NewImage:{…}}}
 //! ```
 //!
-//! `ion-rs` parses each value by itself, so the symbol table of the stream is kept here. Integers, decimals and floats
-//! are numbers. Timestamps, symbols, clobs and S-expressions have no type in DynamoDB and are rejected.
+//! `ion-rs` parses each value separately, so the stream's symbol table is kept here. Integers, decimals and floats
+//! become numbers. Timestamps, symbols, clobs and S-expressions have no DynamoDB type and are rejected.
 
 use super::{Change, LineError, ValueError, checked_key, put, sorted_set};
 use evenkeel_model::value::sorted_by_name;

@@ -1,4 +1,4 @@
-//! Conversion as data: a line, its notation, and what becomes of it.
+//! Table-driven conversion tests: input line, format and result.
 
 use super::*;
 use AttributeValue as Value;

@@ -1,4 +1,4 @@
-//! Attributes in Amazon Ion, letter for letter as DynamoDB has them in exports.
+//! Writes attributes as Amazon Ion, byte for byte like DynamoDB's exports.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -6,9 +6,9 @@ use evenkeel_model::number::ArchivedNumber;
 use evenkeel_model::{ArchivedAttribute, ArchivedAttributeValue, Number};
 use std::io::Write;
 
-/// With more zeros than this behind the point, a number is written with an exponent.
+/// A number with more zeros than this after the decimal point uses an exponent.
 const ZEROS_MAX: usize = 5;
-/// Names that would be values without quotes.
+/// Keywords that must be quoted as names.
 const WORDS: [&str; 4] = ["null", "true", "false", "nan"];
 
 /// Writes attributes as a struct.
@@ -67,7 +67,7 @@ fn write_name(out: &mut Vec<u8>, name: &str) {
     let is_part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$');
     let is_plain = !name.is_empty() && name.bytes().all(is_part) && !name.as_bytes()[0].is_ascii_digit();
     let number = name.strip_prefix('$').unwrap_or_default();
-    // Those stand for names elsewhere.
+    // Unquoted, these would be symbol IDs.
     let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
     match is_plain && !is_number && !WORDS.contains(&name) {
         true => out.extend_from_slice(name.as_bytes()),

@@ -1,4 +1,4 @@
-//! Items and changes of items, a line each.
+//! Writes items and changes, one per line.
 
 use super::ion;
 use crate::convert::ion::MARKER;
@@ -8,18 +8,18 @@ use evenkeel_model::{
     ArchivedAttribute, AttributeValue, Attributes, ItemView, KeySchema, Number, encode_item,
 };
 
-/// What has become of an item. One of its images is there.
+/// A change of an item, with at least one image.
 #[derive(Clone, Copy)]
 pub struct ItemChange<'a> {
     /// The key of the table.
     pub schema: &'a KeySchema,
     /// When it was written last, in microseconds since the Unix epoch.
     pub written_us: u64,
-    /// The item before, if there was one and it shall be shown.
+    /// The old image, if present and requested.
     pub old: Option<&'a ItemView<'a>>,
-    /// The item afterwards, if there is one.
+    /// The new image, if present.
     pub new: Option<&'a ItemView<'a>>,
-    /// The item that has its key.
+    /// The image that supplies the key.
     pub keyed: &'a ItemView<'a>,
 }
 

@@ -1,4 +1,4 @@
-//! What an export says of itself.
+//! Export manifests.
 
 use super::ExportPlace;
 use base64::Engine as _;
@@ -15,7 +15,7 @@ pub const SUMMARY: &str = "manifest-summary.json";
 /// The versions of full and of incremental exports.
 const VERSIONS: [&str; 2] = ["2020-06-30", "2023-08-01"];
 
-/// What an export is. Times are in milliseconds since the Unix epoch.
+/// An export's metadata. Times are in Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
     /// Its ARN.
@@ -28,13 +28,13 @@ pub struct About {
     pub table_arn: String,
     /// Its id.
     pub table_id: String,
-    /// As of when it is.
+    /// The point in time exported.
     pub time_ms: u64,
-    /// When an incremental export begins, and whether it shows items as they were before.
+    /// For an incremental export: its start, and whether it includes old images.
     pub since: Option<(u64, bool)>,
     /// The bucket, if it is in one.
     pub bucket: Option<String>,
-    /// How its owner wants the bucket to be encrypted, and with which key.
+    /// The requested bucket encryption algorithm and key.
     pub encryption: [Option<String>; 2],
 }
 
@@ -93,7 +93,7 @@ pub fn write_file(out: &mut Vec<u8>, name: &str, items: u64, content: &[u8]) {
     out.push(b'\n');
 }
 
-/// The file about an export that has so many items, and so many bytes of them.
+/// The summary manifest, with this item count and size.
 pub fn summary(
     about: &About,
     place: &ExportPlace,

@@ -1,4 +1,4 @@
-//! Exports are read back by what imports them.
+//! Round-trip tests from export to import.
 
 use super::*;
 use crate::convert::Change;
@@ -87,7 +87,7 @@ impl Sink for Vec<Change> {
     }
 }
 
-/// What the files in a folder do to a table.
+/// The changes read from a folder's files.
 fn changes(folder: &Path) -> Vec<Change> {
     let sources = Source::named(folder.to_str().unwrap()).unwrap();
     let feed = Feed {

@@ -1,7 +1,6 @@
-//! Compressed or not: told by the first bytes, whatever the name says.
+//! Decompression, detected by magic bytes regardless of the file name.
 //!
-//! Several compressed members one behind the other are one text, as their programs have it. What is packed in a way
-//! that is not read here is refused by its name.
+//! Concatenated members form one stream, as in the standard tools. Unsupported formats are rejected by name.
 
 use flate2::bufread::MultiGzDecoder;
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
@@ -9,10 +8,10 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 const BUFFER_BYTES: usize = 256 * 1024;
-/// The longest of the beginnings below.
+/// The length of the longest magic number.
 const MAGIC_BYTES: usize = 6;
 
-/// The file is packed in a way that is not read here.
+/// The file has an unsupported compression or archive format.
 #[derive(Debug, thiserror::Error)]
 #[error("this is {what}; {remedy}")]
 struct Packed {
@@ -20,10 +19,10 @@ struct Packed {
     remedy: &'static str,
 }
 
-/// The bytes as they were before they were compressed.
+/// Returns a decompressing reader.
 ///
 /// # Errors
-/// What the reader says, and the name of a packing that is not read.
+/// An I/O error or an unsupported format.
 pub fn decompress(raw: impl Read + Send + 'static) -> io::Result<Box<dyn Read + Send>> {
     let mut raw = BufReader::with_capacity(BUFFER_BYTES, raw);
     let mut magic = Vec::with_capacity(MAGIC_BYTES);
@@ -44,7 +43,7 @@ pub fn decompress(raw: impl Read + Send + 'static) -> io::Result<Box<dyn Read + 
     }
 }
 
-/// Zstandard frames one behind the other, each checked against its checksum.
+/// Decodes concatenated Zstandard frames and verifies their checksums.
 struct Zstandard<R> {
     source: R,
     frame: FrameDecoder,
@@ -55,7 +54,7 @@ fn damaged(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Er
 }
 
 impl<R: BufRead> Zstandard<R> {
-    /// Whether there is another frame; those that hold no content are passed over.
+    /// Advances to the next frame, ignoring skippable ones. Returns false at the end.
     fn next_frame(&mut self) -> io::Result<bool> {
         while !self.source.fill_buf()?.is_empty() {
             match self.frame.reset(&mut self.source) {

@@ -1,6 +1,6 @@
-//! Any encoding to UTF-8: a byte order mark tells it, or else the caller.
+//! Transcodes to UTF-8, from the encoding given by a byte order mark or the caller.
 //!
-//! Text that is taken for UTF-8 passes as it is; whether it is UTF-8 shows where it is read, line by line.
+//! Text assumed to be UTF-8 passes through, and is validated later, line by line.
 
 use crate::convert::ion::BINARY_MARKER;
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
@@ -8,7 +8,7 @@ use std::io::{self, Cursor, Read};
 
 const MARK_BYTES: usize = 4;
 const RAW_BYTES: usize = 64 * 1024;
-/// What one unread byte can become: three bytes, and a character that was begun before.
+/// Worst-case output: three bytes per input byte, plus a pending character.
 const ROOM_BYTES: usize = 3 * RAW_BYTES + 16;
 
 /// Why text cannot be read in its encoding.
@@ -26,10 +26,10 @@ fn invalid(error: EncodingError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
-/// The text as UTF-8 without a byte order mark. A mark is believed more than `named`.
+/// Returns the text as UTF-8 without a byte order mark. A mark overrides `named`.
 ///
 /// # Errors
-/// What the reader says; UTF-32, and UTF-16 that neither a mark nor the caller names.
+/// An I/O error, UTF-32, or UTF-16 that neither a mark nor the caller declares.
 pub fn to_utf8(
     mut raw: Box<dyn Read + Send>,
     named: Option<&'static Encoding>,
@@ -42,7 +42,7 @@ pub fn to_utf8(
         _ => Encoding::for_bom(&first).unwrap_or((named.unwrap_or(UTF_8), 0)),
     };
     if mark_bytes == 0 && named.is_none() {
-        // Two letters, as JSON and CSV begin with.
+        // JSON and CSV start with two ASCII characters.
         match first[..].iter().map(|&byte| byte == 0).collect::<Vec<_>>()[..] {
             [false, true, false, true] => return Err(invalid(EncodingError::Unmarked("utf-16le"))),
             [true, false, true, false] => return Err(invalid(EncodingError::Unmarked("utf-16be"))),
@@ -87,7 +87,7 @@ struct Decoded {
 }
 
 impl Decoded {
-    /// Decodes what can be read at once; nothing at the end.
+    /// Decodes the next chunk, which is empty at the end.
     fn decode_more(&mut self) -> io::Result<()> {
         self.given = 0;
         self.text.clear();

@@ -1,9 +1,8 @@
-//! The files that a folder stands for: those that lie in it or, if it is an export of a table to S3, those that the
-//! export's manifest names.
+//! Expands a folder to its files or, for an S3 export, to the files in its manifest.
 //!
-//! DynamoDB writes `AWSDynamoDB/<export>/manifest-files.json` beside the folder `data` of a full export; the data of
-//! all incremental exports lies in one folder, `AWSDynamoDB/data`. Any of these folders may be named. A full export is
-//! also read if it was copied without its manifest.
+//! DynamoDB writes `AWSDynamoDB/<export>/manifest-files.json` beside a full export's `data` folder; all incremental
+//! exports share `AWSDynamoDB/data`. Any of these folders can be given. A full export can also be read without its
+//! manifest.
 
 use super::Source;
 use super::manifest::{self, FILES, NAMES, STARTED, SUMMARY};
@@ -23,13 +22,13 @@ pub enum FolderError {
     Unreadable {
         /// What cannot be read.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
     /// There is nothing to import.
     #[error("{} holds no files; name a folder that does, or the files", .0.display())]
     Empty(PathBuf),
-    /// Which one is not said.
+    /// The folder holds several exports.
     #[error("{} holds several exports; name one of them, or those of one table in this order:{exports}", folder.display())]
     Several {
         /// The folder.
@@ -37,7 +36,7 @@ pub enum FolderError {
         /// A line for each.
         exports: String,
     },
-    /// It is not whole.
+    /// The export is incomplete.
     #[error("{} lists {file}, which is missing; copy the whole export, with its data", manifest.display())]
     Missing {
         /// The manifest.
@@ -47,7 +46,7 @@ pub enum FolderError {
     },
 }
 
-/// What is said of an export; older ones say less.
+/// An export's summary manifest; older ones have fewer fields.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Summary {
@@ -56,7 +55,7 @@ struct Summary {
     export_to_time: Option<String>,
 }
 
-/// The files that a folder stands for, in the order in which they are to be read.
+/// Expands a folder to its files, in read order.
 ///
 /// # Errors
 /// See [`FolderError`].
@@ -69,7 +68,7 @@ pub fn files(folder: &Path) -> Result<Vec<Source>, FolderError> {
     }
 }
 
-/// What the system says of a path, as an error that names it.
+/// Adds the path to an I/O error.
 pub fn unreadable(path: &Path) -> impl Fn(io::Error) -> FolderError {
     move |source| FolderError::Unreadable { path: path.to_owned(), source }
 }
@@ -114,12 +113,12 @@ fn plain_files(folder: &Path) -> Result<Vec<Source>, FolderError> {
         return Ok(files.into_iter().map(source).collect());
     }
     let data = folder.join(DATA);
-    // Only manifests tell the order of the changes that all incremental exports keep in one folder.
+    // Incremental exports share a folder, and only their manifests give the order of changes.
     let is_of_many = folder.canonicalize().map_err(unreadable(folder))?.ends_with(EXPORTS);
     if data.is_dir() && !is_of_many { plain_files(&data) } else { Err(FolderError::Empty(folder.to_owned())) }
 }
 
-/// The files that an export's manifest names, from its own data, from that of all, or from the folder given.
+/// Finds a manifest's files in the export's data folder, the shared one, or the given folder.
 fn data_files(export: &Path, folder: &Path) -> Result<Vec<Source>, FolderError> {
     let mut contents = [const { None }; 4];
     for (content, path) in contents.iter_mut().zip(NAMES.map(|name| export.join(name))) {
@@ -140,7 +139,7 @@ fn data_files(export: &Path, folder: &Path) -> Result<Vec<Source>, FolderError> 
 }
 
 fn summary(export: &Path) -> Summary {
-    // It is there for people; an export without it is whole.
+    // The summary is informational and optional.
     let file = File::open(export.join(SUMMARY)).ok();
     file.and_then(|file| serde_json::from_reader(BufReader::new(file)).ok()).unwrap_or_default()
 }

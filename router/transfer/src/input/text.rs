@@ -1,17 +1,17 @@
-//! The text of a source, as a window that moves over it: what the record at hand needs is held, no more.
+//! A sliding window over a source's text, which buffers only what the current record needs.
 
 use std::io::{self, Read};
 
-/// How much is asked for at once.
+/// Bytes per read.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Text from where it has been taken to as far as it has been read.
+/// Text that has been read but not consumed.
 pub struct Text {
     reader: Box<dyn Read + Send>,
     bytes: Vec<u8>,
-    /// Those of `bytes` before it are taken.
+    /// Bytes before this offset are consumed.
     start: usize,
-    /// Those from here on are free space.
+    /// Free space starts here.
     end: usize,
     offset: u64,
     ended: bool,
@@ -34,7 +34,7 @@ impl Text {
         }
     }
 
-    /// What is held.
+    /// The buffered bytes.
     pub fn held(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }
@@ -49,10 +49,10 @@ impl Text {
         self.column
     }
 
-    /// Holds more, as soon as there is any; false at the end.
+    /// Reads more input. Returns false at the end.
     ///
     /// # Errors
-    /// What the reader says.
+    /// An I/O error.
     pub fn read_on(&mut self) -> io::Result<bool> {
         if self.ended {
             return Ok(false);
@@ -72,7 +72,7 @@ impl Text {
         Ok(!self.ended)
     }
 
-    /// Holds at least so many bytes, unless the text ends first; returns all that is held.
+    /// Buffers at least `bytes`, unless the text ends first, and returns the buffer.
     ///
     /// # Errors
     /// Those of the reader.
@@ -103,12 +103,12 @@ impl Text {
         Ok(bytes == 0)
     }
 
-    /// How many bytes have been taken.
+    /// Bytes consumed so far.
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// Takes so many of the held bytes and shows them.
+    /// Consumes and returns `count` buffered bytes.
     pub fn take(&mut self, count: usize) -> &[u8] {
         let taken = &self.bytes[self.start..self.start + count];
         match taken.iter().rposition(|&byte| byte == b'\n') {
@@ -123,25 +123,25 @@ impl Text {
         taken
     }
 
-    /// Takes a byte order mark, as stands between texts that were joined; false if there is none.
+    /// Skips a byte order mark, as found between concatenated files. Returns whether there was one.
     ///
     /// # Errors
-    /// What the reader says.
+    /// An I/O error.
     pub fn pass_mark(&mut self) -> io::Result<bool> {
         let mark = "\u{feff}".as_bytes();
         let is_there = self.fill(mark.len())?.starts_with(mark);
         if is_there {
-            // Nobody sees it, so it is none of the line.
+            // The mark is invisible, so it does not advance the column.
             self.start += mark.len();
             self.offset += mark.len() as u64;
         }
         Ok(is_there)
     }
 
-    /// Takes what `passed` says, and yields the first byte that is left; nothing at the end.
+    /// Skips bytes that match `passed`, and returns the next one; `None` at the end.
     ///
     /// # Errors
-    /// What the reader says.
+    /// An I/O error.
     pub fn pass(&mut self, passed: impl Fn(u8) -> bool) -> io::Result<Option<u8>> {
         loop {
             let end = self.held().iter().position(|&byte| !passed(byte));

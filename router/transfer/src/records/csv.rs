@@ -1,7 +1,7 @@
-//! Rows of CSV under a header.
+//! CSV rows and header detection.
 //!
-//! The header is the first row that names the table's key attributes; what stands above it, a title for instance, is
-//! no data. Which delimiter it is written with is that of the file.
+//! The header is the first row that names the table's key attributes, and determines the delimiter. Anything above it,
+//! such as a title, is skipped.
 
 mod splitter;
 
@@ -14,9 +14,9 @@ use std::io;
 
 /// Longest row.
 const ROW_BYTES_MAX: usize = VALUE_BYTES_MAX;
-/// As people and spreadsheets save them.
+/// The common delimiters.
 const DELIMITERS: [u8; 4] = *b",;\t|";
-/// Lines at the beginning among which the header is.
+/// Leading lines searched for the header.
 const HEADER_LINES_MAX: usize = 20;
 
 /// The first row.
@@ -53,7 +53,7 @@ impl Header {
         None
     }
 
-    /// The header of a text of a known form: the names that are given, or else its first row. Nothing if that does not end.
+    /// The header in a given dialect: the supplied names, or else the first row. `None` if that row is incomplete.
     pub fn known(text: &[u8], is_last: bool, form: &CsvForm) -> Option<Result<Header, Unreadable>> {
         let separator = Separator { delimiter: form.delimiter, spaced: false };
         if let Some(names) = &form.header {
@@ -81,7 +81,7 @@ fn names<'a>(cells: impl Iterator<Item = &'a str>) -> Vec<String> {
 pub struct Rows {
     text: Text,
     splitter: Splitter,
-    /// Those of the columns.
+    /// The column names.
     names: Vec<String>,
     /// The text before this offset was within the quotes of a bad row, and is read again as rows.
     reread_until: u64,
@@ -110,17 +110,17 @@ impl Rows {
     /// Whether the row that was split last is the header of another file. A single name may as well be a value.
     fn is_header(&self) -> bool {
         let Ok(mut cells) = self.splitter.cells() else { return false };
-        // Behind a byte order mark a quote is text.
+        // A quote after a byte order mark is literal.
         let is_next = |name: &String| {
             cells.next().is_some_and(|cell| cell.trim_matches(['\u{feff}', '"', ' ']) == name.as_str())
         };
         self.names.len() > 1 && self.names.iter().all(is_next)
     }
 
-    /// The next row that is not empty, nothing at the end.
+    /// The next row that is not empty, `None` at the end.
     ///
     /// # Errors
-    /// What the reader says.
+    /// An I/O error.
     pub fn next_row(&mut self) -> io::Result<Option<Row<impl ExactSizeIterator<Item = &str> + Clone>>> {
         let mut is_last = false;
         loop {
@@ -157,7 +157,7 @@ impl Rows {
                     return Ok(Some(Row { line, cells: self.splitter.cells() }));
                 }
             };
-            // What a bad quote encloses are rows, most likely: reading resumes on the line after it.
+            // A bad quote most likely encloses valid rows, so resume on the next line.
             self.reread_until = self.reread_until.max(offset + end as u64);
             self.text.take(cell);
             self.text.pass(|byte| !is_line_break(byte))?;

@@ -1,14 +1,14 @@
-//! JSON values one after the other: a value a line or over many, in arrays, or as a scan answers them.
+//! Splits JSON input into values: one per line, multi-line, in arrays, or in Scan output.
 //!
-//! A value that is no JSON costs itself only: reading goes on at the next line that begins with an object and is
-//! indented no deeper. So a bad line of JSON lines is one bad line, and a bad item of a printed array is one bad item.
+//! After a malformed value, reading resumes at the next line that starts an object and is indented no deeper. So a bad
+//! JSON Lines record or pretty-printed array element loses only itself.
 
 use super::Unreadable;
 use super::scanner::{Found, Scanner};
 use crate::input::Text;
 use std::io;
 
-/// Longest value: an item at its limit of 400 KiB, written in the wordiest notation, nine bytes for one.
+/// Maximum value length: a 400 KiB item in the most verbose notation, at nine bytes per byte.
 pub const VALUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 const _: () = assert!(VALUE_BYTES_MAX > 10 * evenkeel_model::limits::ITEM_BYTES_MAX);
 
@@ -21,14 +21,14 @@ pub struct Value<'a> {
     pub column: usize,
     /// Its text, or why it has none.
     pub text: Result<&'a str, Unreadable>,
-    /// It is no JSON, and the values behind it on its line cannot be told apart.
+    /// The value is malformed, and the rest of its line is lost.
     pub line_lost: bool,
 }
 
 /// The first byte of a byte order mark. No value begins with it.
 const MARK: u8 = 0xEF;
 
-/// What is open around the next value.
+/// The container around the next value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum List {
     Array,
@@ -36,7 +36,7 @@ enum List {
     Items,
 }
 
-/// Where a value ends, or why it cannot be read; nothing at the end of the text.
+/// Where a value ends, or why it cannot be read; `None` at the end of the text.
 type Extent = Option<Result<usize, Unreadable>>;
 
 /// The values of a text.
@@ -44,9 +44,9 @@ pub struct Values {
     text: Text,
     key: String,
     open: Vec<List>,
-    /// The column of a value that was no JSON, until there is another one to go on with.
+    /// The column of a malformed value, until parsing resynchronizes.
     broken: Option<usize>,
-    /// A value was no JSON, so what is open need not be.
+    /// Set after a malformed value, when the open container is uncertain.
     unsure: bool,
     line_lost: bool,
     /// The last page of scan or query output has a pagination token.
@@ -77,10 +77,10 @@ impl Values {
         self.text.line()
     }
 
-    /// The next value, nothing at the end.
+    /// The next value, `None` at the end.
     ///
     /// # Errors
-    /// What the reader says.
+    /// An I/O error.
     pub fn next_value(&mut self) -> io::Result<Option<Value<'_>>> {
         self.pass_broken()?;
         let Some(end) = self.find_value()? else { return Ok(None) };
@@ -95,7 +95,7 @@ impl Values {
         Ok(Some(Value { line, column, text: text.map(str::trim_end), line_lost }))
     }
 
-    /// Where the next value begins is where the text is afterwards; yields where it ends.
+    /// Advances to the start of the next value and returns its end.
     fn find_value(&mut self) -> io::Result<Extent> {
         loop {
             let first = self.text.pass(is_between_values)?;
@@ -147,7 +147,7 @@ impl Values {
         }
     }
 
-    /// Whether what stands on the line behind a value lets it end there.
+    /// Whether the rest of the line allows a value to end here.
     fn may_end(&mut self, end: usize) -> io::Result<bool> {
         let mut from = end;
         loop {
@@ -163,7 +163,7 @@ impl Values {
         }
     }
 
-    /// The end of a value that is no JSON at an offset: before the next one begins, or else with the line.
+    /// The end of a value that is malformed at this offset: the next value's start, or the end of the line.
     fn broken(&mut self, at: usize) -> io::Result<Extent> {
         let mut from = at;
         let end = loop {
@@ -187,7 +187,7 @@ impl Values {
         Ok(Some(Ok(end)))
     }
 
-    /// Passes what belongs to a value that was no JSON.
+    /// Skips the rest of a malformed value.
     fn pass_broken(&mut self) -> io::Result<()> {
         let Some(column) = self.broken.take() else { return Ok(()) };
         while let Some(first) = self.text.pass(is_between_values)? {
@@ -200,7 +200,7 @@ impl Values {
     }
 }
 
-/// Reads on until a value has ended, or will not within the limit or the text.
+/// Reads until the value ends, or the size limit or end of input is reached.
 fn scan(text: &mut Text, scanner: &mut Scanner<'_>) -> io::Result<Found> {
     loop {
         let found = scanner.advance(text.held());
@@ -210,7 +210,7 @@ fn scan(text: &mut Text, scanner: &mut Scanner<'_>) -> io::Result<Found> {
     }
 }
 
-/// The first line behind the first one that begins with an object, before this column or in it.
+/// The next line that starts an object at or before this column.
 fn next_object(text: &[u8], column: usize) -> Option<usize> {
     let breaks = text.iter().enumerate().filter(|(_, byte)| **byte == b'\n');
     let mut lines = breaks.map(|(at, _)| at + 1);

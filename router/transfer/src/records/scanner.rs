@@ -1,20 +1,20 @@
-//! Where a JSON value ends, found over as many pieces of text as it comes in.
+//! An incremental scanner that finds the end of a JSON value.
 //!
-//! Brackets, strings and what stands between them are checked; whether a word is a number or `true` is left to who
-//! reads the value. So every value that is JSON ends where JSON says, and text that is none is noticed early.
+//! It checks brackets, strings and punctuation, and leaves literals such as numbers and `true` to the parser. Valid
+//! values are delimited exactly, and malformed text is detected early.
 
-/// How deep brackets nest at most. An item at its limit needs 67, written with types.
+/// Maximum bracket depth. The deepest item needs 67 in typed JSON.
 const DEPTH_MAX: usize = 128;
 const _: () = assert!(DEPTH_MAX > 2 * evenkeel_model::limits::NESTING_LEVELS_MAX + 3);
 
-/// What has been found of a value so far.
+/// The scan result so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// It goes on behind the text given.
+    /// More input is needed.
     More,
     /// It ends before this offset.
     End(usize),
-    /// It cannot go on as it does at this offset.
+    /// There is a syntax error at this offset.
     Broken(usize),
 }
 
@@ -28,7 +28,7 @@ enum Next {
     FirstName,
     Name,
     Colon,
-    /// A comma, or the end of what is open.
+    /// A comma or a closing bracket.
     Comma,
     /// The rest of a string that is a name, or a value.
     NameText,
@@ -40,7 +40,7 @@ enum Next {
 /// The one member of each object in what `aws dynamodb batch-write-item` takes.
 const PUT_REQUEST: &[u8] = b"PutRequest";
 
-/// One value that is being looked at.
+/// The scan state of one value.
 pub struct Scanner<'a> {
     /// An attribute that every item has.
     key: &'a str,
@@ -89,13 +89,13 @@ impl<'a> Scanner<'a> {
         Scanner { next: Next::Comma, open: vec![b'{'], ..Scanner::new("") }
     }
 
-    /// Where the first item begins, if this is no item but an object with an array of them named `Items`, as
-    /// DynamoDB answers a scan or a query, or with an array of requests to put them, for one table.
+    /// The offset of the first item, if this value is a wrapper: Scan or Query output with an `Items` array, or one
+    /// table's put requests.
     pub fn items(&self) -> Option<usize> {
         self.items.or(self.requests.filter(|_| self.names == 1)).filter(|_| !self.keyed)
     }
 
-    /// Goes on; `text` is the value from its first byte, longer than the last time.
+    /// Continues scanning. `text` starts at the value's first byte and has grown since the last call.
     pub fn advance(&mut self, text: &[u8]) -> Found {
         while let Some(&byte) = text.get(self.at) {
             match (self.next, byte) {
@@ -157,7 +157,7 @@ impl<'a> Scanner<'a> {
         self.next = next;
     }
 
-    /// Whether the string ends in this text; nothing if it goes on.
+    /// Whether the string ends in this text; `None` if it goes on.
     fn pass_string(&mut self, text: &[u8]) -> Option<bool> {
         let special = |byte: &u8| matches!(byte, b'"' | b'\\' | 0..0x20);
         loop {
@@ -168,7 +168,7 @@ impl<'a> Scanner<'a> {
             self.at += more;
             match text[self.at] {
                 b'"' => break,
-                // What is escaped is passed with the backslash, as soon as it is there.
+                // Wait for the escaped byte, to skip it together with the backslash.
                 b'\\' if self.at + 1 == text.len() => return None,
                 b'\\' if text[self.at + 1] >= 0x20 => self.at += 2,
                 _ => return Some(false),
@@ -201,7 +201,7 @@ fn opening(closing: u8) -> u8 {
 mod tests {
     use super::*;
 
-    /// What is found when the text comes whole, which must be what is found when it comes byte by byte.
+    /// Scans a text whole and byte by byte, and checks that the results match.
     fn scan(text: &str) -> (Found, Option<usize>) {
         let mut whole = Scanner::new("pk");
         let found = whole.advance(text.as_bytes());

@@ -1,4 +1,4 @@
-//! Texts, and what their records do to a table with the keys `pk` (S) and `n` (N).
+//! Tests of record parsing against a table with the keys `pk` (S) and `n` (N).
 
 use super::*;
 use evenkeel_model::{AttributeValue as Value, Attributes, KeyType, Number};

@@ -1,4 +1,4 @@
-//! What is said to be chosen is what a start finds chosen in the same log.
+//! The collector reports as chosen exactly what recovery finds chosen in the same WAL.
 
 use crate::harness::{GENERATION, TestEngine, open_engine, place, small_engine};
 use evenkeel_archive::form::encode_log;
@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const TABLE: TableId = TableId(3);
-/// Partitions 1 to this can be made.
+/// The highest partition id that can be created.
 const PARTITIONS: u64 = 20;
 
 /// An engine with short segments, and more of them than are written.
@@ -30,7 +30,7 @@ fn open(runtime: &TestRuntime, disk: &MemoryDisk) -> (TestEngine, Recovery) {
     open_engine(runtime, disk, EngineConfig { wal, notes_ns: 0, ..small_engine(place(0), 64 << 20) })
 }
 
-/// What a shard would write down of each partition.
+/// The description that a shard would persist for each partition.
 fn descriptions() -> Vec<Vec<u8>> {
     let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
     let (engine, recovery) = open(&runtime, &disk);
@@ -49,7 +49,7 @@ fn descriptions() -> Vec<Vec<u8>> {
 
 struct World {
     runtime: TestRuntime,
-    /// That of the engine.
+    /// The engine's runtime.
     life: TestRuntime,
     disk: MemoryDisk,
     engine: TestEngine,
@@ -60,7 +60,7 @@ struct World {
     count: u64,
     /// The entries that were applied.
     applied: BTreeMap<(PartitionId, Slot), Position>,
-    /// Starts do not need all of the log any more.
+    /// Whether a checkpoint has released part of the WAL.
     is_flipped: bool,
 }
 
@@ -171,7 +171,7 @@ impl World {
                 self.here.retain(|here| *here != id);
             }
             96 if self.is_flipped => {
-                // Halves that still share a tree are passed over.
+                // Children that still share a tree are skipped.
                 let _ = self.runtime.block_on(&self.disk, self.engine.checkpoint(id, b"state"));
                 self.runtime.block_on(&self.disk, self.engine.flip()).unwrap();
             }
@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    /// The power fails, and what is on the disk is read twice: by a start, and by a collector.
+    /// Cuts the power, then reads the disk with both recovery and a collector.
     fn restart(&mut self) {
         let keeps = self.random.below(3);
         let mut random = self.random.clone();

@@ -1,5 +1,4 @@
-//! A partition of an index takes each batch once and in order, whoever sends it, and whoever leads the partition by
-//! then.
+//! An index partition applies each batch once and in order, across senders and leader changes.
 
 use crate::changes::world::*;
 use evenkeel_model::{Slot, encode_item};
@@ -8,7 +7,7 @@ use evenkeel_storage::Refused;
 
 const FEED: u64 = 7;
 
-/// Sends a partition a batch that puts an item with this value; yields up to where it has the feed then.
+/// Sends a batch that puts an item with this value. Returns the new cursor.
 fn take(
     world: &World,
     partition: &TestPartition,

@@ -1,4 +1,4 @@
-//! Items go when they are due, and records of a stream when they are old.
+//! Expiry of items and stream records.
 
 use crate::changes::world::*;
 use evenkeel_changes::orders::read_changes;
@@ -42,7 +42,7 @@ fn a_stream_keeps_its_records_for_a_day() {
     const STREAM: u64 = 5;
     let mut world = World::new(1);
     let stream = Stream { view: StreamView::KeysOnly, since: STREAM, made_ms: 0, is_on: true };
-    // An index is filled with this. Such changes go sooner, and no reader of the stream has missed them.
+    // This is backfilled into an index. Such changes are trimmed early, and stream readers do not miss them.
     world.write(7, Some(attributes(7, &[("group", text("a")), ("value", number(7))])));
     world.renew(TABLES, Duties { stream: Some(stream), ..with_index() });
     world.until("that the index is filled", World::is_filled);

@@ -1,4 +1,4 @@
-//! A global index has what its table has, whatever happens on the way.
+//! A global index converges to its table under faults.
 
 use crate::changes::world::*;
 use evenkeel_changes::mistakes::{FILLED_TOO_SOON, INDEX_BY_NAME};
@@ -10,10 +10,10 @@ use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus};
 use evenkeel_model::changes::Turn;
 use std::time::Duration;
 
-/// So many items are written again and again, or deleted: those with the least ids.
+/// This many items, those with the lowest ids, are repeatedly written or deleted.
 const BUSY: u64 = 30;
 
-/// Writes an item by chance, or deletes one.
+/// Writes or deletes a random item.
 fn write_some(world: &mut World) {
     let id = world.random.below(BUSY);
     let item = (!world.random.once_in(4)).then(|| some_item(&mut world.random, id));
@@ -38,7 +38,7 @@ fn an_index_follows_its_table_whatever_is_lost_late_or_restarted() {
         }
         world.network.faults.set(0);
         world.until("that the index has everything", World::is_filled);
-        // By now the last copy of a batch has come.
+        // By now the last duplicate batch has arrived.
         world.pass(6 * SECOND);
         assert_eq!(world.content(INDEXES), world.expected());
     }
@@ -65,7 +65,7 @@ fn a_new_index_is_whole_when_it_is_said_to_be_wherever_the_walk_for_it_was_inter
         }
         world.until("that the index is filled", World::is_filled);
         assert_eq!(world.content(INDEXES), world.expected());
-        // Only the walk brings the others. A busy one may be gone before the walk comes to it.
+        // Only the backfill delivers the others. A busy item may be deleted before the scan reaches it.
         let refilled = world.counts.refilled.get();
         assert!(refilled >= 800 - BUSY, "{refilled}");
     }
@@ -99,12 +99,12 @@ fn an_index_that_the_table_has_no_more_gets_nothing() {
     assert_eq!(world.content(INDEXES).len(), 1);
 }
 
-/// Has an index miss the last changes while the walk for it ends, and then get them one after the other; yields whether it
-/// has everything in the moment in which it is said to be filled.
+/// Withholds the last changes from an index while its backfill scan ends, then delivers them one by one. Returns
+/// whether the index is complete when first reported as backfilled.
 fn is_whole_when_filled(mistakes: &'static [Mistake]) -> bool {
     let mut world = World::new(1);
     world.runtime.set_mistakes(mistakes);
-    // A change of such an item is a page, and a step of the walk finds three items.
+    // One such change fills a page, and a backfill step finds three items.
     let large = |id: u64, value: u64| {
         let kept = text(&"x".repeat(300_000));
         Some(attributes(id, &[("group", text("a")), ("value", number(value)), ("kept", kept)]))
@@ -120,7 +120,7 @@ fn is_whole_when_filled(mistakes: &'static [Mistake]) -> bool {
     let end_ns = world.runtime.now_ns() + 60_000_000_000;
     while !world.is_filled() {
         assert!(world.runtime.now_ns() < end_ns, "it is never filled");
-        // Less than a question takes.
+        // Less than one request takes.
         world.pass(Duration::from_micros(50));
     }
     world.content(INDEXES) == world.expected()
@@ -132,8 +132,8 @@ fn an_index_is_not_filled_before_it_has_what_the_walk_found_last() {
     assert!(!is_whole_when_filled(&[FILLED_TOO_SOON]));
 }
 
-/// Has a table that has not heard that its index was made anew go on with the former one; yields whether the later one of
-/// the same name gets rows.
+/// Recreates an index while its table still propagates to the old one. Returns whether the new index of the same name
+/// receives rows.
 fn reaches_a_later_index(mistakes: &'static [Mistake]) -> bool {
     let mut world = World::new(1);
     world.runtime.set_mistakes(mistakes);

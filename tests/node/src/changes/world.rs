@@ -1,8 +1,6 @@
-//! Two cores in virtual time: one has a table's partitions, and the other one those of its index. Each group has one
-//! member.
+//! Two cores in virtual time, one with a table's partitions and one with its index's. Each group has one member.
 //!
-//! What they ask each other is lost, repeated or late. A core that is restarted loses its tasks, and what is not
-//! durable.
+//! Requests between them are lost, duplicated or delayed. A restarted core loses its tasks and non-durable writes.
 
 pub use crate::harness::{SECOND, TestPartition, TestShard};
 use crate::harness::{open_alone, place, small_engine};
@@ -33,21 +31,22 @@ pub const INDEXES: usize = 1;
 pub const TABLE: TableId = TableId(3);
 pub const INDEX: TableId = TableId(9);
 
-/// How long nobody answers a question that is lost.
+/// The timeout of a lost request.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// What the cores have of each other.
+/// The network between the cores.
 pub struct Network {
     runtime: TestRuntime,
     random: RefCell<Random>,
     shards: RefCell<Vec<Option<Rc<TestShard>>>>,
-    /// One question in so many is lost, and one answer; and one batch comes once more, later. None if 0.
+    /// One in this many requests and responses is lost, and one in this many batches is duplicated late. 0 disables
+    /// faults.
     pub faults: Cell<u64>,
-    /// How many batches were asked for.
+    /// The number of batches sent.
     pub batches: Cell<u64>,
 }
 
-/// One core's way to all.
+/// One core's transport.
 struct Port(Rc<Network>);
 
 impl Network {
@@ -62,7 +61,7 @@ impl Network {
         up.flat_map(|(core, shard)| shard.partitions().into_iter().map(move |one| (core, one))).collect()
     }
 
-    /// Has a core take a batch as it was sent.
+    /// Delivers an encoded batch to a core.
     async fn take(&self, shard: &TestShard, sent: &Frame) -> Told {
         match orders::take_changes(shard, decode::<TakeChanges>(sent).unwrap()).await {
             Ok(taken) => Told::Taken(taken.upto),
@@ -153,7 +152,7 @@ pub struct World {
 }
 
 impl Drop for World {
-    /// Tasks and cores hold each other.
+    /// Breaks the reference cycle between tasks and cores.
     fn drop(&mut self) {
         self.network.shards.borrow_mut().clear();
         self.runtime.stop();
@@ -161,7 +160,7 @@ impl Drop for World {
 }
 
 impl World {
-    /// A table with one partition, and an index with one, which is not told to the table yet.
+    /// A table and an index with one partition each. The table does not know the index yet.
     pub fn new(seed: u64) -> World {
         println!("seed={seed}");
         let runtime = TestRuntime::new(seed);
@@ -209,7 +208,7 @@ impl World {
         self.start(core);
     }
 
-    /// Runs a future with everything else.
+    /// Runs a future along with all other tasks.
     pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime.block_on(&self.disks[TABLES], future)
     }
@@ -241,7 +240,7 @@ impl World {
         partitions
     }
 
-    /// Tells all partitions of a core what their table has them do from now on.
+    /// Sends new table features to all partitions of a core.
     pub fn renew(&mut self, core: usize, duties: Duties) {
         self.next += 1;
         let row = encode_item(&table(core, self.next, duties).to_attributes());
@@ -250,7 +249,7 @@ impl World {
         }
     }
 
-    /// Splits a partition at one of its items, if there is a place for that.
+    /// Splits a partition at one of its items, if there is a valid split key.
     pub fn split(&mut self, core: usize) {
         let partitions = self.partitions(core);
         let partition = &partitions[self.random.below(partitions.len() as u64) as usize];
@@ -320,7 +319,7 @@ impl World {
         rows
     }
 
-    /// Whether every partition of the table says that the index has all changes, and all items that were there before.
+    /// Whether every partition reports the index as backfilled and caught up.
     pub fn is_filled(&self) -> bool {
         self.partitions(TABLES).iter().all(|partition| {
             let report = partition.changelog().feed_report().ok().flatten();
@@ -354,7 +353,7 @@ pub fn by_group(status: IndexStatus) -> GlobalIndex {
     }
 }
 
-/// What a table with this index has its partitions do.
+/// The features of a table with this index.
 pub fn with_index() -> Duties {
     Duties { global: vec![by_group(IndexStatus::Backfilling)], ..Duties::default() }
 }
@@ -386,7 +385,7 @@ pub fn number(value: u64) -> AttributeValue {
     AttributeValue::N(value.into())
 }
 
-/// An item with this id and something by chance. One in four is not in the index.
+/// An item with this id and random attributes. One in four is not indexed.
 pub fn some_item(random: &mut Random, id: u64) -> Attributes {
     let mut others = vec![("value", number(random.below(3))), ("other", number(random.below(1000)))];
     if !random.once_in(4) {

@@ -1,14 +1,14 @@
-//! Copies that cannot be made where they were to be, and copies that come back while others are made.
+//! Replicas that cannot be created on their target, and replicas that return during a rebuild.
 
 use crate::control::cluster::{Cluster, SECOND, place, zone};
 use crate::control::healing::{PATIENCE, any_followers, followers, groups, is_copy, with_table_on};
 use evenkeel_model::{AttributeValue, Attributes, MemberKind, PartitionId, Place, encode_item};
 use evenkeel_wire::message::NodeChange;
 
-/// Items of this size fill what the page file of a node has to spare.
+/// Items of this size fill the free space of a node's page file.
 const ITEM_BYTES: usize = 300_000;
 
-/// Gives a partition some megabytes of items. Their log is much longer than they are, so new members copy them.
+/// Writes a few megabytes of items with a much longer log, so that new members need a snapshot.
 fn fill(cluster: &Cluster, id: PartitionId) {
     let leader = cluster.machine(cluster.leader(id)).serving(id).expect("it leads");
     let value = AttributeValue::B(vec![7; ITEM_BYTES]);
@@ -67,7 +67,7 @@ fn a_copy_that_is_back_does_not_wait_until_that_of_another_lost_node_is_made() {
     cluster.pass(2 * SECOND);
     assert!(cluster.until(10 * SECOND, |cluster| cluster.led_by(id).is_some()).is_some());
 
-    // The new copy learns nothing, so it takes for ever.
+    // The new replica receives nothing, so it never catches up.
     let is_free = |at: &Place| zone(at.node) == zone(second.place.node) && *at != second.place;
     let to = (4..=9).map(place).find(is_free).expect("a zone has two such nodes");
     cluster.network.uninformed.set(Some(to.node.0));

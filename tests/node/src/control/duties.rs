@@ -1,4 +1,4 @@
-//! Tables with indexes, streams and expiry: made, changed, and told to their partitions.
+//! Creating and updating tables with indexes, streams and TTL, and propagating that to their partitions.
 
 use crate::control::world::{PATIENCE, World};
 use evenkeel_control::ControlError;
@@ -25,7 +25,7 @@ fn key(name: &str, key_type: KeyType) -> KeyAttribute {
     KeyAttribute { name: name.to_owned(), key_type }
 }
 
-/// A global index as it is asked for.
+/// A global index as requested.
 pub fn index(name: &str) -> GlobalIndex {
     GlobalIndex {
         name: name.to_owned(),
@@ -37,7 +37,7 @@ pub fn index(name: &str) -> GlobalIndex {
     }
 }
 
-/// What a table with an index has to do.
+/// The features of a table with an index.
 pub fn with_index() -> Duties {
     Duties { global: vec![index("byItem")], ..Duties::default() }
 }
@@ -65,14 +65,14 @@ fn read(stored: &[u8]) -> TableRow {
 }
 
 impl World {
-    /// Makes the table; yields what is answered.
+    /// Creates the table and returns the response.
     pub fn make(&self, duties: &Duties) -> TableRow {
         let asked = creation(duties);
         let asked = decode::<CreateFullTable>(&asked).unwrap();
         read(&self.run(self.control.create_full_table(asked, PATIENCE)).unwrap())
     }
 
-    /// Changes the table; yields what is answered.
+    /// Updates the table and returns the response.
     pub fn update(&self, asked: UpdateFullTable) -> Result<TableRow, String> {
         let change = UpdateTable { name: TABLE.to_owned(), ..asked.change };
         let asked = received(&UpdateFullTable { change, ..asked });
@@ -81,11 +81,11 @@ impl World {
         updated.map(|stored| read(&stored)).map_err(|error| error.to_string())
     }
 
-    /// Asserts that all partitions of a table know what its row says.
+    /// Asserts that all partitions of a table have its current row.
     fn check_told(&self, table: &TableRow) {
         assert_eq!(table.duties.told, table.duties.version);
         if table.duties.is_none() {
-            // There is nothing to tell.
+            // There is nothing to propagate.
             return;
         }
         let told = self.node.groups.told.borrow();
@@ -132,8 +132,8 @@ impl World {
     }
 }
 
-/// Begins something again and again, and loses the control plane a little later each time, until it is over by then. Looks
-/// each time whether it has been done, which `check` says; yields whether it was done the first time and the last time.
+/// Repeats an operation, killing the control plane slightly later each time, until it completes first. `check` returns
+/// whether it took effect. Returns the first and last results.
 pub fn lose_control_in(
     prepare: impl Fn(&World),
     begin: impl Fn(&World),

@@ -1,4 +1,4 @@
-//! A cluster heals, grows and shrinks by itself. At no moment has a group two members in one zone.
+//! A cluster repairs, grows and shrinks by itself. No group ever has two members in one zone.
 
 use crate::control::cluster::{Cluster, REPLACE_AFTER, SECOND, place, zone};
 use evenkeel_control::Unfinished;
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// How long copying and the pauses between two looks may take in all.
+/// The total timeout for snapshot transfers and planning intervals.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
 pub type Groups = BTreeMap<PartitionId, Vec<Seat>>;
@@ -27,7 +27,7 @@ pub fn groups(cluster: &Cluster) -> Groups {
     groups
 }
 
-/// Whether so many groups are led, and each has three members, for which something holds.
+/// Whether `count` groups have a leader and three members that satisfy `holds`.
 fn all(cluster: &Cluster, count: usize, holds: impl Fn(&Seat) -> bool) -> bool {
     let groups = groups(cluster);
     groups.len() == count && groups.values().all(|seats| seats.len() == 3 && seats.iter().all(&holds))
@@ -48,7 +48,7 @@ fn with_table() -> Cluster {
     with_table_on(6)
 }
 
-/// So many nodes, with the catalogue and a table of as many partitions.
+/// A cluster of `nodes` nodes, with the catalogue and a table of as many partitions.
 pub fn with_table_on(nodes: u32) -> Cluster {
     let cluster = Cluster::new(nodes, 3);
     cluster.pass(3 * SECOND);
@@ -85,7 +85,7 @@ fn a_change_of_members_does_not_undo_one_that_has_overtaken_it() {
     cluster.pass(SECOND / 50);
     cluster.replace(id, &lost, beside, MemberKind::Log);
     let stand_in = cluster.until_made(id, beside);
-    // Until the copy is made as well, the log replica learns nothing.
+    // The log replica receives nothing until the storage replica is created too.
     cluster.network.cut_off.set(Some(beside.node.0));
     cluster.pass(SECOND / 2);
     cluster.network.cut_off.set(None);
@@ -166,7 +166,7 @@ fn a_change_of_members_ends_if_the_partition_is_dropped() {
 fn a_new_control_plane_makes_no_member_again_that_a_group_has_brought_in() {
     let mut cluster = Cluster::new(6, 3);
     cluster.pass(3 * SECOND);
-    // One group of the table needs one of these nodes to begin. The others have log replicas stand in.
+    // One group needs one of these nodes to start. The others use log replicas.
     [5, 6].into_iter().for_each(|node| cluster.kill(node));
     cluster.create_table("orders");
     let has_log = |cluster: &Cluster, node| {
@@ -211,7 +211,7 @@ fn a_member_that_is_made_late_goes_with_its_table() {
     assert_eq!(held, [1; 3], "members of the catalogue only");
 }
 
-/// Has a node lead the catalogue, whose members have the numbers of their nodes.
+/// Transfers catalogue leadership to a node. Its member ids equal the node ids.
 fn pass_catalogue(cluster: &Cluster, to: u32) {
     let (partition, generation) = (PartitionId::CATALOGUE, Generation(1));
     let order = PassLead { partition, generation, to: MemberId(to) };
@@ -229,7 +229,7 @@ fn who_leads_the_catalogue_again_makes_no_member_that_was_dropped_meanwhile() {
     cluster.pass(3 * SECOND);
     let first = cluster.leader(PartitionId::CATALOGUE);
     let (second, deaf) = (first % 3 + 1, (first + 1) % 3 + 1);
-    // The first leader waits for answers from there, and then goes on with the table.
+    // The first leader waits for that node's responses, then continues with the table.
     cluster.network.cut_off.set(Some(deaf));
     cluster.create_table_within(Duration::ZERO, "orders");
     cluster.pass(SECOND / 100);
@@ -246,7 +246,7 @@ fn who_leads_the_catalogue_again_makes_no_member_that_was_dropped_meanwhile() {
     assert!(later.is_empty(), "{later:?}");
 }
 
-/// A table that is laid out on nodes 5 and 6 too, before anybody has noticed that they are down.
+/// A table placed on nodes 5 and 6 too, before their failure is detected.
 fn with_table_on_lost_nodes() -> Cluster {
     let mut cluster = Cluster::new(6, 3);
     cluster.pass(3 * SECOND);
@@ -337,8 +337,8 @@ fn with_items() -> Cluster {
     cluster
 }
 
-/// Node 5 is back, but has stumbled so often that its copies of these partitions have to wait. Log replicas on node 2,
-/// the other one of its zone, stand in for them.
+/// Node 5 is back but has flapped too often for its replicas of these partitions to be readmitted yet. Log replicas on
+/// node 2, in the same zone, replace them.
 fn with_copies_that_wait(mut cluster: Cluster) -> (Cluster, Vec<PartitionId>) {
     for _ in 0..2 {
         cluster.network.cut_off.set(Some(5));
@@ -358,13 +358,13 @@ fn with_copies_that_wait(mut cluster: Cluster) -> (Cluster, Vec<PartitionId>) {
         lost.iter().all(|id| back.serving(*id).is_some_and(|copy| copy.is_removed()))
     };
     assert!(cluster.until(10 * SECOND, have_heard).is_some(), "they were replaced");
-    // By then each has asked to be taken back.
+    // By then each has requested readmission.
     cluster.pass(SECOND * 3 / 2);
     assert!(!lost.is_empty() && do_without(&cluster), "{:?}", groups(&cluster));
     (cluster, lost)
 }
 
-/// How many of these partitions have a copy on node 5 that counts.
+/// How many of these partitions have a voting storage replica on node 5.
 fn count_back(cluster: &Cluster, waiting: &[PartitionId]) -> usize {
     let groups = groups(cluster);
     let is_back = |seat: &Seat| is_copy(seat) && seat.place == place(5);
@@ -423,7 +423,8 @@ fn only_a_copy_that_is_still_there_takes_the_place_of_a_log_replica() {
     let log = followers(&cluster, id).into_iter().find(|seat| !is_copy(seat)).expect("it stands in");
     let is_free = |at: &Place| zone(at.node) == zone(log.place.node) && ![log.place, lost.place].contains(at);
     let beside = (1..=9).map(place).find(is_free).expect("a third one");
-    // A copy that was where the log replica is now has asked long ago. Another log replica has nothing to give.
+    // A stale request from a replica whose shard now has the log replica, and one from another log replica, which has
+    // no data.
     for (kind, at) in [(MemberKind::Storage, log.place), (MemberKind::Log, beside)] {
         let asked = TakeBack { partition: id, generation: Generation(1), member: lost.member, kind, at };
         let answer = cluster.machine(cluster.leader(id)).succession.take_back(&asked);
@@ -477,7 +478,7 @@ fn a_seventh_node_takes_its_share_once_it_has_been_up_for_a_while() {
     cluster.join(7);
     cluster.pass(REPLACE_AFTER / 2);
     assert_eq!(cluster.held(7), 0, "it may be gone again in a moment");
-    // It is the third node of a zone with seven copies, one of which is the catalogue's and stays.
+    // It is the third node of a zone with seven replicas, of which the catalogue's stays.
     let has_share = |cluster: &Cluster| all(cluster, 7, is_copy) && cluster.held(7) >= 2;
     assert!(cluster.until(REPLACE_AFTER + PATIENCE, has_share).is_some(), "{:?}", groups(&cluster));
 }
@@ -539,7 +540,7 @@ fn a_shard_that_stops_does_not_wait_until_a_log_replica_may_go() {
     let is_elsewhere = |seat: &Seat| seat.place != lost.place;
     assert!(cluster.until(PATIENCE, |cluster| all(cluster, 7, is_elsewhere)).is_some());
     assert!(cluster.until(5 * SECOND, |cluster| cluster.unsettled() == 0).is_some());
-    // A log replica has the only place that is left in the zone. While another member is away, it has to stay.
+    // A log replica occupies the zone's last shard. It must stay while another member is unreachable.
     cluster.network.cut_off.set(Some(other.place.node.0));
     let log = followers(&cluster, id).into_iter().find(|seat| seat.place == beside);
     cluster.replace(id, &log.expect("it stands in"), beside, MemberKind::Storage);
@@ -569,8 +570,8 @@ fn a_log_replica_that_was_replaced_while_it_was_cut_off_is_dropped() {
     assert!(is_tidy, "node {node} holds {} members, and {} count", cluster.held(node), counted(&cluster));
 }
 
-/// A copy that has moved to the other node of its zone. The one before it lacks the entry that says so, and still
-/// believes in its leader. Yields the partition, and where the two are.
+/// Moves a replica to the other node of its zone. The old replica misses that entry and keeps following its leader.
+/// Returns the partition and both addresses.
 fn moved_without_a_word(cluster: &Cluster) -> (PartitionId, Place, Place) {
     let (id, [(moved, to), _]) = any_followers(cluster);
     cluster.network.uninformed.set(Some(moved.place.node.0));
@@ -587,7 +588,7 @@ fn moved_without_a_word(cluster: &Cluster) -> (PartitionId, Place, Place) {
 fn a_copy_that_missed_that_it_was_replaced_makes_room_when_its_place_is_needed() {
     let mut cluster = with_table();
     let (id, before, lost) = moved_without_a_word(&cluster);
-    // Nobody but the node before it can take its place.
+    // Only its previous node can replace it.
     cluster.kill(lost.node.0);
     let is_back = |cluster: &Cluster| {
         groups(cluster).get(&id).is_some_and(|seats| seats.iter().any(|seat| seat.place == before))
@@ -616,7 +617,7 @@ fn hold_only_the_catalogue(cluster: &Cluster, mut nodes: RangeInclusive<u32>) ->
 fn nothing_is_left_of_a_table_that_was_deleted_while_a_node_was_away() {
     let mut cluster = with_table();
     cluster.kill(5);
-    // Log replicas are standing in by now, some of which the catalogue may not know yet.
+    // Log replicas exist by now, some perhaps unknown to the catalogue.
     cluster.pass(SECOND * 5 / 2);
     cluster.run(cluster.control().delete_table("orders", 10 * SECOND)).unwrap();
     assert!(cluster.until(PATIENCE, |cluster| groups(cluster).len() == 1).is_some());
@@ -653,7 +654,7 @@ fn a_deleted_table_does_not_wait_for_a_node_that_is_given_up() {
     let is_forgotten = cluster.until(REPLACE_AFTER + PATIENCE, |cluster| rows(cluster) == 1);
     assert!(is_forgotten.is_some(), "{} rows", rows(&cluster));
 
-    // It comes back all the same. One of the nodes that it asks about its members is gone by now.
+    // It returns anyway. One of the nodes that its replicas query is gone by now.
     cluster.kill(6);
     cluster.run(cluster.control().change_node(NodeId(6), NodeChange::Remove)).unwrap();
     cluster.start(5);
@@ -681,7 +682,7 @@ fn the_move_of_a_member_that_is_not_there_is_proven_at_once() {
     let (id, [(moved, to), (heir, _)]) = any_followers(&cluster);
     let machine = cluster.machine(moved.place.node.0);
     assert!(cluster.run(machine.shard.drop_partition(id, Generation(1), None)).is_ok());
-    // The next leader never hears of it.
+    // The next leader never learns of it.
     let order = PassLead { partition: id, generation: Generation(1), to: heir.member };
     assert!(cluster.machine(cluster.leader(id)).succession.pass_lead(&order).is_ok());
     assert!(cluster.until(SECOND, |cluster| cluster.led_by(id) == Some(heir.place.node.0)).is_some());

@@ -1,4 +1,4 @@
-//! Replicas that are out of sync do not count as copies, and background jobs that keep failing are reported.
+//! Out-of-sync replicas are not counted, and background jobs that keep failing are reported.
 
 use crate::control::cluster::{Cluster, SECOND};
 use crate::control::healing::{followers, groups, with_table_on};

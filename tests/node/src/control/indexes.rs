@@ -1,4 +1,4 @@
-//! Global indexes of a table that is there: added, filled, and deleted.
+//! Adding, backfilling and deleting global indexes of an existing table.
 
 use crate::control::duties::{HIDDEN, TABLE, index, lose_control_in, received, with_index};
 use crate::control::world::{PATIENCE, World, place};
@@ -24,7 +24,7 @@ fn deleting(name: &str) -> UpdateFullTable {
 }
 
 impl World {
-    /// A table of partitions 2 and 3, to which an index was added that only the first of them has filled.
+    /// A table of partitions 2 and 3, with a new index that only the first has backfilled.
     fn with_slow_index() -> World {
         let world = World::apart();
         world.make(&Duties::default());
@@ -42,7 +42,7 @@ impl World {
         self.node.groups.filled.borrow_mut().insert(PartitionId(partition));
     }
 
-    /// Lets some more time pass than lies between two looks at an index.
+    /// Waits slightly longer than the index polling interval.
     fn wait(&self) {
         self.pass();
         self.pass();
@@ -132,7 +132,7 @@ fn an_index_is_paid_for_like_its_table_or_as_is_said_of_it() {
     assert_eq!(unknown, Err("table orders has no global index byOther".to_owned()));
 }
 
-/// Changes the table on the life of the control plane.
+/// Starts a table update on the control plane's runtime.
 fn begin(world: &World, asked: UpdateFullTable) {
     let change = UpdateTable { name: TABLE.to_owned(), ..asked.change };
     let (control, asked) = (world.control.clone(), received(&UpdateFullTable { change, ..asked }));

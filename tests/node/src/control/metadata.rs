@@ -1,4 +1,4 @@
-//! Maps of all tables and partitions on four nodes, three of which hold the catalogue, while answers are lost.
+//! Metadata maps on four nodes, three of which host the catalogue, with lost responses.
 
 use crate::control::cluster::{Cluster, SECOND, TestPartition, TestShard, place};
 use evenkeel_control::metadata::{Keeper, LedGroups, Sources};
@@ -15,28 +15,28 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 const NODES: u32 = 4;
-/// The node that has no copy of the catalogue.
+/// The node without a catalogue replica.
 const ELSEWHERE: u32 = 4;
 const DELAY: Duration = Duration::from_micros(200);
 
 type TestKeeper = Keeper<TestRuntime>;
 
-/// What the nodes have, and what is lost between them.
+/// The nodes' maps and the network faults.
 struct Maps {
     runtime: TestRuntime,
     shards: BTreeMap<u32, Rc<TestShard>>,
     led: BTreeMap<u32, LedGroups>,
     keepers: RefCell<BTreeMap<u32, Weak<TestKeeper>>>,
-    /// Of so many answers one is lost; none if 0.
+    /// One in this many responses is lost; none if 0.
     losses: Cell<u64>,
-    /// Only this node hears from leaders.
+    /// Only this node receives route updates from leaders.
     hearer: Cell<Option<u32>>,
     are_words_compared: Cell<bool>,
-    /// How often the leader of the catalogue was asked how far it is.
+    /// The number of queries for the catalogue leader's applied slot.
     latest: Cell<u32>,
 }
 
-/// The way from one node to the others.
+/// One node's transport.
 struct Port {
     maps: Rc<Maps>,
     own: u32,
@@ -51,7 +51,7 @@ impl Maps {
         self.keepers.borrow()[&node].upgrade().unwrap()
     }
 
-    /// Whether every map has what the leaders of all groups would say.
+    /// Whether every map matches the leaders of all groups.
     fn are_true(&self) -> bool {
         let is_known = |map: &Map, node: u32, group: &TestPartition| {
             let row = group.row();

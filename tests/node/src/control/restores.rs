@@ -1,5 +1,4 @@
-//! Tables in an archive: cuts through all their partitions, recovery to a point in time, and tables that begin with what is
-//! there. Whoever leads the catalogue may be lost at any moment.
+//! Restore points, point-in-time recovery and table restores, with the catalogue leader failing at any moment.
 
 use crate::control::cluster::archive::{LACKING, TAKING_IN};
 use crate::control::cluster::{Cluster, REPLACE_AFTER, SECOND, TestPartition, place, zone};
@@ -40,7 +39,7 @@ fn with_table(nodes: u32) -> Cluster {
     cluster
 }
 
-/// The member that leads the catalogue, if one does for certain.
+/// The catalogue's confirmed leader, if any.
 fn catalogue(cluster: &Cluster) -> Option<Rc<TestPartition>> {
     cluster.machine(cluster.led_by(PartitionId::CATALOGUE)?).serving(PartitionId::CATALOGUE)
 }
@@ -54,12 +53,12 @@ fn table(cluster: &Cluster, name: &str) -> Option<TableRow> {
     Some(TableRow::from_attributes(&attributes(&stored)).unwrap())
 }
 
-/// Whether a table is open.
+/// Whether a table is active.
 fn is_open(cluster: &Cluster, name: &str) -> bool {
     table(cluster, name).is_some_and(|table| table.status == TableStatus::Active)
 }
 
-/// The rows of partitions that have begun with content, or shall; nothing if nobody leads the catalogue.
+/// The rows of restored or restoring partitions; `None` if the catalogue has no leader.
 fn begun(cluster: &Cluster) -> Option<Vec<PartitionRow>> {
     let lower = partitions_prefix();
     let upper = key::successor(&lower).unwrap();
@@ -79,7 +78,7 @@ fn cut(cluster: &Cluster) -> TableCut {
     cluster.run(cluster.control().cut_table(TABLE, None, PATIENCE)).unwrap()
 }
 
-/// The order to make a table of these parts.
+/// The request to restore a table from these parts.
 fn order(name: &str, parts: &[Part]) -> Frame {
     let partition = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
     let table = CreateTable {
@@ -111,7 +110,7 @@ fn recovery(cluster: &Cluster, change: Option<RecoveryChange>) -> Result<Recover
     cluster.run(control.change_recovery(TABLE, change, SECOND)).map_err(|error| error.to_string())
 }
 
-/// The leader of the catalogue ends at once, and starts again later.
+/// Kills the catalogue leader and restarts it later.
 fn lose_leader(cluster: &mut Cluster) {
     let leader = cluster.leader(PartitionId::CATALOGUE);
     cluster.kill(leader);
@@ -119,7 +118,7 @@ fn lose_leader(cluster: &mut Cluster) {
     cluster.start(leader);
 }
 
-/// Whether the new table is open, and has each partition once, with three copies in three zones.
+/// Whether the new table is active and has each partition once, with three replicas in three zones.
 fn is_restored(cluster: &Cluster, partitions: usize) -> bool {
     let (Some(rows), groups) = (begun(cluster), cluster.groups()) else { return false };
     let is_whole = |row: &PartitionRow| {
@@ -144,7 +143,7 @@ fn every_partition_is_in_a_cut_once() {
     cluster.pass(SECOND);
     assert!(made.borrow().is_none());
 
-    // One of those that are in the cut already, and the one that is not.
+    // One partition that the restore point already covers, and the one that it does not.
     for id in &ids[..2] {
         let key = [cluster.row(*id).unwrap().lower, vec![5]].concat();
         let wish = SplitWish { partition: *id, generation: Generation(1), key, reason: SplitReason::Traffic };
@@ -277,7 +276,7 @@ fn a_restore_that_has_begun_with_three_zones_waits_for_the_one_that_is_lost_and_
     assert!(cluster.until(PATIENCE, |cluster| is_restored(cluster, 3)).is_some());
 }
 
-/// Whether these nodes have copies of all restored partitions, with what these begin with.
+/// Whether these nodes have replicas of all restored partitions, with their initial data.
 fn have_copies(cluster: &Cluster, nodes: &[u32]) -> bool {
     let has_copy = |node: u32, row: &PartitionRow| {
         cluster.machine(node).serving(row.id).is_some_and(|copy| copy.shows_content())
@@ -297,7 +296,7 @@ fn a_table_is_restored_while_a_zone_is_away_and_gets_its_third_copies_when_that_
     let begins = restore(&cluster, COPY, &parts, 3 * SECOND).unwrap();
     assert_eq!(begins.status, TableStatus::Creating);
     cluster.network.archive.is_slow.set(false);
-    // Much longer than this the node would be given up.
+    // After much longer, the node would be treated as lost.
     assert!(cluster.until(REPLACE_AFTER / 2, |cluster| is_open(cluster, COPY)).is_some());
     assert!(have_copies(&cluster, &others), "a majority has all there is");
     let rows = begun(&cluster).unwrap();

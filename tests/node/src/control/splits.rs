@@ -1,4 +1,4 @@
-//! Partitions are split as their leaders wish, whoever leads the catalogue meanwhile, and whatever becomes of their table.
+//! Requested splits complete across catalogue leader changes and changes to their table.
 
 use crate::control::cluster::{Cluster, SECOND, TestPartition, place};
 use evenkeel_model::catalogue::PartitionRow;
@@ -10,16 +10,16 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Every step of a split takes longer than this.
 const MOMENT: Duration = Duration::from_micros(100);
-/// The last bytes of two keys in the partition that is split, and of the key between them that parts it.
+/// The last bytes of two keys in the parent, and of the split key between them.
 const ENDS: [u8; 2] = [1, 9];
 const MIDDLE: u8 = 5;
 
 /// How far a split has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// The row of the partition names its halves.
+    /// The parent's row lists its children.
     Planned,
-    /// They are there.
+    /// The children exist.
     Split,
     /// They have rows of their own.
     Listed,
@@ -42,7 +42,7 @@ impl Whole {
         SplitWish { partition, generation, key, reason: SplitReason::Traffic }
     }
 
-    /// The rows of its halves, if that is all that the catalogue has of it, and both have three copies.
+    /// The children's rows, if they have replaced the parent's and both have three replicas.
     fn halves(&self, cluster: &Cluster) -> Option<[PartitionRow; 2]> {
         let halves = Vec::from_iter(cluster.halves(self.id));
         let &[left, right] = halves.as_slice() else { return None };
@@ -65,7 +65,7 @@ impl Whole {
         }
     }
 
-    /// Has it split, and lets time pass until that has come this far, and hardly longer.
+    /// Requests the split and runs just until it reaches this stage.
     fn split_until(&self, cluster: &Cluster, stage: Stage) {
         hear(cluster, vec![self.wish(MIDDLE)]);
         let is_reached = (0..100_000).any(|_| {
@@ -102,13 +102,13 @@ fn led(cluster: &Cluster, id: PartitionId) -> Rc<TestPartition> {
     cluster.machine(cluster.leader(id)).serving(id).expect("it leads")
 }
 
-/// A shard has wishes.
+/// Delivers a shard's split requests.
 fn hear(cluster: &Cluster, wishes: Vec<SplitWish>) {
     let heard = cluster.control().hear_wishes(&ShardWishes { place: place(1), wishes });
     assert!(heard.is_ok(), "{heard:?}");
 }
 
-/// Waits until a partition is split, and looks whether the halves have what it had.
+/// Waits for a split and checks that the children have the parent's data.
 fn check_halves(cluster: &Cluster, whole: &Whole) -> [PartitionRow; 2] {
     let took = cluster.until(PATIENCE, |cluster| whole.halves(cluster).is_some());
     assert!(took.is_some(), "{:?}, {:?}", cluster.row(whole.id), cluster.groups());
@@ -156,7 +156,7 @@ fn nothing_is_left_of_a_table_that_is_deleted_while_a_partition_is_split() {
         whole.split_until(&cluster, stage);
         cluster.run(cluster.control().delete_table("orders", 10 * SECOND)).unwrap();
         let left = |cluster: &Cluster| {
-            // The ids of the halves follow those of the table and its partitions.
+            // The children's ids follow those of the table and its partitions.
             let rows = (1..20).filter(|&id| cluster.row(PartitionId(id)).is_some());
             (rows.collect::<Vec<u64>>(), [1, 2, 3].map(|node| cluster.held(node)))
         };

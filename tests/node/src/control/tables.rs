@@ -1,4 +1,4 @@
-//! The control plane over the shards of one node in memory: tables, and the life of the node.
+//! The control plane over one node's in-memory shards: tables and node states.
 
 use crate::control::world::{PATIENCE, World, place};
 use evenkeel_control::reporting::{Reporter, Told, report};
@@ -23,7 +23,7 @@ use std::time::Duration;
 const TABLE: &str = "orders";
 
 impl World {
-    /// The life of the node, as its row has it.
+    /// The node state in its row.
     fn life(&self) -> NodeLife {
         NodeRow::from_attributes(&self.row(&node_key(NodeId(1))).unwrap()).unwrap().life
     }
@@ -36,7 +36,7 @@ impl World {
         self.table(TABLE).map(|table| table.status)
     }
 
-    /// What the partitions of the first table know of it.
+    /// The settings that the first table's partitions have.
     fn known(&self) -> [PartitionSettings; 2] {
         [2, 3].map(|id| {
             let mut shards = self.node.shards.iter();
@@ -45,7 +45,7 @@ impl World {
         })
     }
 
-    /// The version of the first table's settings that all its partitions are said to know.
+    /// The acknowledged settings version of the first table.
     fn told(&self) -> Option<u64> {
         self.row(&told_key(TableId(1))).map(|row| ToldRow::from_attributes(&row).unwrap().version)
     }
@@ -79,7 +79,7 @@ impl World {
     }
 }
 
-/// The next word of one of the node's shards, which has this map.
+/// A heartbeat from a shard with this map version.
 fn word(shard: u16, map_version: u64) -> ShardReport {
     ShardReport {
         place: place(shard),

@@ -5,11 +5,11 @@ use evenkeel_host::memory::allocations;
 use evenkeel_partition::{Change, Outcome, RequestToken, Terms};
 use std::task::{Context, Poll, Waker};
 
-/// For its key and its item, which log, table and messages share.
+/// For its key and its item, which the log, memtable and messages share.
 const PER_PUT: f64 = 2.0;
 
-/// Puts `count` items in one turn, in the place of others, and waits until all members have applied them. Yields how
-/// often the members have allocated. `written` counts the puts of the session.
+/// Overwrites `count` items in one event loop turn and waits until all members have applied them. Returns their
+/// allocation count. `written` counts the session's puts.
 fn put(world: &mut World, leader: usize, count: usize, written: &mut u64) -> u64 {
     let partition = world.partition(leader);
     let items: Vec<([u8; 2], Vec<u8>)> =
@@ -58,7 +58,7 @@ fn a_put_allocates_for_its_key_and_its_item_and_for_nothing_else() {
         few = few.min(put(&mut world, leader, FEW, &mut written));
         many = many.min(put(&mut world, leader, MANY, &mut written));
     }
-    // What a turn allocates for all its puts together, and what the disks and the executor in memory do, is in both.
+    // Per-turn allocations, and those of the test disks and executor, cancel out.
     let per_put = (many as f64 - few as f64) / (MANY - FEW) as f64;
     assert!(per_put < PER_PUT + 0.5, "{per_put} allocations for each put, not {PER_PUT}");
 }

@@ -1,4 +1,4 @@
-//! Members whose content silently differs are found by the others and copy it again.
+//! Silently diverged replicas are detected and rebuilt.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -29,7 +29,7 @@ fn falsify(world: &mut World, core: usize, number: u8) {
     world.falsify(core, &key(number), &wrong);
 }
 
-/// Asks for a comparison now; yields what it found.
+/// Runs a comparison and returns its result.
 fn compared(world: &mut World, leader: usize) -> Comparison {
     let number = begin_comparison(world, leader);
     let is_over = |world: &World| world.partition(leader).scrub().comparison().is_over;

@@ -1,4 +1,4 @@
-//! Members that were away and catch up, by the log or by a copy of the content.
+//! Returning members catch up from the log or a snapshot.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -24,7 +24,7 @@ fn a_follower_catches_up_by_the_log_or_by_a_snapshot() {
             world.network.faults.set(faults);
             world.settle(&[0, 1, 2]);
             assert_eq!(world.network.snapshots.get() > 0, by_snapshot);
-            // After a start it finds what it has copied.
+            // The snapshot survives a restart.
             world.heal();
             world.crash(behind);
             world.start(behind);
@@ -73,7 +73,7 @@ fn a_member_that_comes_back_under_load_copies_once_at_most_and_disturbs_nobody()
         assert_eq!(world.partition(leader).report().ballot, ballot, "nobody stands for election");
         over.set(true);
         world.settle(&[0, 1, 2]);
-        // What was kept for the copy is released, so writes that the tail does not hold are read back from the log.
+        // The snapshot backlog is released, so writes beyond the in-memory tail are read from the WAL.
         world.pass(7 * SECOND);
         world.crash(behind);
         for key in 0..10u8 {

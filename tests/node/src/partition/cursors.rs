@@ -1,4 +1,4 @@
-//! The rows of an index and what it has of their feed are one entry: whoever leads next has both or nothing.
+//! Index rows and their cursor are one entry, so the next leader has both or neither.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -9,10 +9,10 @@ use evenkeel_model::catalogue::duties::Role;
 use evenkeel_partition::mistakes::CURSOR_APART;
 use evenkeel_partition::{Batch, WriteError};
 
-/// Three items of this size fill a message between members, so what is proposed behind them is in the next one.
+/// Three items of this size fill a replication message, so later proposals go into the next.
 const LARGE_BYTES: usize = 390_000;
 
-/// Sends a partition of an index three rows with this text; yields up to where it has the feed then.
+/// Sends an index partition three rows with this text. Returns the new cursor.
 async fn take(partition: &TestPartition, (after, upto): (u64, u64), value: &str) -> Result<Slot, WriteError> {
     let (keys, row) = ([[11_u8], [12], [13]], item(value));
     let rows = keys.iter().map(|key| (&key[..], Some(&row[..]))).collect();
@@ -22,8 +22,8 @@ async fn take(partition: &TestPartition, (after, upto): (u64, u64), value: &str)
         .await
 }
 
-/// Has the leader die when another member has the first entry that it has made of a batch, and no more. The next leader gets
-/// a late copy of an earlier batch; yields whether that puts an old row back.
+/// Kills the leader when a follower has only the first entry of a batch, then sends the next leader a late duplicate of
+/// an earlier batch. Returns whether that restores an old row.
 fn goes_back(mistakes: &'static [Mistake]) -> bool {
     let mut world = World::new(3, 16 << 20);
     world.runtime.set_mistakes(mistakes);

@@ -1,4 +1,4 @@
-//! Members whose content is damaged: others lead and answer, and the content is copied again.
+//! Damaged replicas: others lead and serve requests while they are rebuilt.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -28,7 +28,7 @@ fn write(world: &mut World, core: usize, number: u8, value: &str) -> Result<(), 
     world.run(5 * SECOND, async move { partition.put(&key(number), &item).await }).expect("it is answered")
 }
 
-/// Writes as a client does: it repeats whatever was not answered.
+/// Writes like a client, retrying until acknowledged.
 fn insist(world: &mut World, number: u8, value: &str) {
     let tried = (0..5).any(|_| {
         let leader = world.leader();
@@ -53,7 +53,7 @@ fn have_lead(world: &mut World, core: usize) {
     }
 }
 
-/// What a client sees if it first asks the leader it knows, and then whichever member it is told to ask.
+/// What a client sees if it starts at its known leader and follows redirects.
 fn ask(world: &mut World, first: usize, number: u8) -> (String, u32) {
     let (mut core, mut retries) = (first, 0);
     loop {
@@ -61,7 +61,7 @@ fn ask(world: &mut World, first: usize, number: u8) -> (String, u32) {
         match world.run(5 * SECOND, async move { partition.get(&key(number)).await }).unwrap() {
             Ok(image) => return (text(&image.unwrap()), retries),
             Err(ReadError::NotLeader(redirect)) => {
-                // If no leader can be named, the client waits at this member, as it does in the node.
+                // Without a known leader the request waits at this member, as it does in the node.
                 let partition = world.partition(core);
                 let leader = match redirect.leader {
                     Some(leader) => leader,
@@ -96,7 +96,7 @@ fn a_leader_that_meets_damage_has_another_one_lead_and_copies_again() {
         assert!(world.until(10 * SECOND, |world| is_whole(world, damaged)), "{}", world.describe(damaged));
         assert_eq!(world.partition(damaged).member(), member, "it keeps its number");
         world.settle(&[0, 1, 2]);
-        // It may lead again, and its content is found after a start.
+        // It may lead again, and its data survives a restart.
         world.crash(damaged);
         world.start(damaged);
         world.settle(&[0, 1, 2]);

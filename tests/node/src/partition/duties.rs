@@ -1,4 +1,4 @@
-//! What follows from a write, in the same entry.
+//! The rows derived from a write, in the same entry.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -12,7 +12,7 @@ use evenkeel_model::{AttributeValue, Slot, TableId};
 use evenkeel_partition::mistakes::EXPIRY_UNCHECKED;
 use evenkeel_partition::{Change, Due, Outcome, Terms, WriteError};
 
-/// What became of a key.
+/// A key with its old and new value.
 type Record = (u8, Option<String>, Option<String>);
 
 /// All changes in the feed at a core, whose items have texts.
@@ -173,7 +173,7 @@ fn it_is_written_down_when_an_item_is_due() {
     let leader = world.leader();
     renew(&mut world, leader, 5, expiry()).unwrap();
     let late = 10_000_000_000;
-    // A time of long ago is taken for a mistake, and a text is none.
+    // A TTL far in the past is ignored, and so is a string.
     let times = [
         (number(late), Some(late)),
         (number(late + 1), Some(late + 1)),
@@ -222,7 +222,7 @@ fn expired_token_claims_are_deleted_in_one_entry_and_transactions_are_left_to_be
     world.run(5 * SECOND, sweeping).unwrap();
 }
 
-/// Has a partition delete what is due while the item there is being renewed; yields whether that is still there.
+/// Runs a TTL sweep while the item's TTL is being extended. Returns whether the item survives.
 fn stays_when_renewed(mistakes: &'static [Mistake]) -> bool {
     const UNTIL_S: u64 = 10_000_000_000;
     let mut world = World::new(7, 1 << 20);
@@ -233,7 +233,7 @@ fn stays_when_renewed(mistakes: &'static [Mistake]) -> bool {
     let partition = world.partition(leader);
     let (renewing, renewed) = (partition.clone(), item_of(&[("until", number(UNTIL_S + 1))]));
     world.runtime.spawn(async move { renewing.put(&[11], &renewed).await.unwrap() });
-    // It is proposed. What is applied still says that the item is due.
+    // The write is proposed, but the applied item is still expired.
     assert!(world.until(SECOND, |_| partition.report().end > partition.applied()));
     let sweeping = async move {
         let reign = partition.reign().unwrap();

@@ -1,10 +1,10 @@
-//! Which members a leader cannot count on, and which cores may have their members back.
+//! Which members a leader considers failed, and which cores may have theirs readmitted.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
 use evenkeel_model::Seat;
 
-/// The members that the leader's core calls failing after two seconds of silence.
+/// The members that the leader's core considers failed with a two-second timeout.
 fn failing(world: &World, leader: usize) -> Vec<Seat> {
     let failing = world.shard(leader).failing(2 * SECOND);
     assert!(failing.iter().all(|one| (one.partition, one.generation) == (ID, GENERATION)));

@@ -1,4 +1,4 @@
-//! Clients of three replicas that crash, stall and lose each other at random.
+//! Clients of three replicas under random crashes, stalls and network partitions.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;

@@ -1,4 +1,4 @@
-//! The feed of a partition: read, trimmed, passed over by readers of items, and handed on to halves.
+//! A partition's feed: read, trimmed, skipped by item reads, and inherited by children.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -9,7 +9,7 @@ use evenkeel_model::{PartitionId, Slot, TableId, Timestamp, encode_item};
 use evenkeel_partition::{ChangePage, RangeRequest, ReadError, WriteError};
 use std::rc::Rc;
 
-/// All duties that need a feed.
+/// All table features that need a feed.
 fn all(since: u64) -> Duties {
     Duties { stream: stream(since).stream, expiry: expiry().expiry, ..by_group(9) }
 }
@@ -109,7 +109,7 @@ fn a_split_leaves_the_feed_to_the_left_half_and_begins_another_one() {
         let before = head(&mut world, &whole).unwrap();
         let split = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
         let is_split = (0..50).any(|_| {
-            // Refused until all members are ready.
+            // Rejected until all members are ready.
             let (parted, planned) = (whole.clone(), split.clone());
             world.run(5 * SECOND, async move { parted.splitter().split(&planned).await });
             world.pass(SECOND / 10);

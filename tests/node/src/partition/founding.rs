@@ -1,4 +1,4 @@
-//! Partitions that begin with content: whole or not at all, never empty, and as alive as others.
+//! Restored partitions: created atomically, never empty, and fully functional.
 
 use crate::harness::{SECOND, open_alone};
 use crate::partition::world::*;
@@ -30,12 +30,12 @@ fn items() -> Items {
     (0..60u8).map(|number| (vec![11 + number / 10, number], item(&"x".repeat(200)))).collect()
 }
 
-/// Makes a partition; `ends` tells whether all of its items come.
+/// Restores a partition. `ends` is whether its item stream completes.
 async fn begin(shard: Rc<TestShard>, id: PartitionId, ends: bool) -> Result<(), CreateError> {
     begin_as(shard, stored(id), (BASE, items()), ends).await
 }
 
-/// Makes a founder of the partition in this row, with items as of a place in the log.
+/// Restores an initial member of this row's partition, with items as of a log position.
 async fn begin_as(
     shard: Rc<TestShard>,
     row: Vec<u8>,
@@ -56,7 +56,7 @@ async fn content(member: Rc<TestPartition>) -> Items {
     read_all(member).await.1
 }
 
-/// Writes behind the content.
+/// Writes on top of the restored data.
 async fn put(member: Rc<TestPartition>) {
     member.put(&[18], &item("late")).await.unwrap();
     let report = member.report();
@@ -114,7 +114,7 @@ fn member(world: &World, core: usize) -> Option<Rc<TestPartition>> {
     world.shard(core).serving(ID, RESTORED)
 }
 
-/// Has the first core make the partition.
+/// Restores the partition on the first core.
 fn restore(world: &mut World) -> Result<(), CreateError> {
     let beginning = begin(world.shard(FIRST), ID, true);
     world.run(10 * SECOND, beginning).unwrap()
@@ -141,7 +141,7 @@ fn it_grows_to_three_members_that_have_its_content() {
         let are_level = |world: &World| {
             let members = [0, 1, 2].map(|core| member(world, core).unwrap());
             let applied = members.each_ref().map(|member| member.applied());
-            // A member that is on its way has a place in the log before it has what stands there.
+            // A joining member has a log position before it has the data.
             let have_content = members.iter().all(|member| member.shows_content());
             have_content && applied[0] > BASE.slot && applied == [applied[0]; 3]
         };
@@ -158,13 +158,13 @@ fn it_grows_to_three_members_that_have_its_content() {
     }
 }
 
-/// The row of the partition if three cores found it.
+/// The partition's row with three initial members.
 fn of_three() -> Vec<u8> {
     let founders = vec![seat(0), seat(1), seat(2)];
     encode_item(&PartitionRow { id: ID, generation: RESTORED, founders, ..row() }.to_attributes())
 }
 
-/// An order to make one of three founders as those of others are made.
+/// An ordinary create command for one of three initial members.
 fn create_founder(world: &mut World, core: usize) -> Result<(), CreateError> {
     let (shard, founders) = (world.shard(core), [seat(0), seat(1), seat(2)]);
     let made = async move { shard.create_member(ID, &of_three(), &founders, seat(core).into()).await };
@@ -176,7 +176,7 @@ fn two_of_three_founders_begin_with_content_and_the_third_copies_it_when_it_is_b
     for seed in seeds(8) {
         let mut world = World::new(seed, 1 << 20);
         world.crash(2);
-        // The archive may have gone on by the time that the second one begins.
+        // The archive may have advanced by the time the second one starts.
         let later = (Position { slot: Slot(BASE.slot.0 + 5), checksum: 78 }, items()[1..].to_vec());
         let contents = [(BASE, items()), if seed % 2 == 0 { (BASE, items()) } else { later }];
         let newest = contents[1].1.clone();
@@ -205,7 +205,7 @@ fn two_of_three_founders_begin_with_content_and_the_third_copies_it_when_it_is_b
     }
 }
 
-/// An order to make the partition as others are made.
+/// An ordinary create command for the partition.
 fn create(world: &mut World) -> Result<(), CreateError> {
     let shard = world.shard(FIRST);
     world.run(5 * SECOND, async move { shard.create(ID, &stored(ID)).await }).unwrap()
@@ -241,7 +241,7 @@ fn a_partition_that_is_dropped_while_it_is_made_does_not_appear() {
 
     let used = |world: &World| world.engines[FIRST].as_ref().unwrap().pages().used().used_blocks;
     let (shard, before) = (world.shard(FIRST), used(&world));
-    // Whoever deletes a table does not know the generations of its partitions.
+    // Table deletion does not know the generations of its partitions.
     let dropping = async move { shard.drop_partition(ID, Generation(0), None).await };
     world.run(SECOND, dropping).unwrap().unwrap();
     let ended = ended.take();

@@ -1,4 +1,4 @@
-//! Who leads a group, how others hear of it, and how leadership is handed over.
+//! Leader election, discovery and transfer.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;

@@ -57,7 +57,7 @@ fn a_deposed_leader_answers_no_strong_read() {
     }
 }
 
-/// Whether a strongly consistent read at a core succeeds; nothing if there is no answer within this time.
+/// Whether a strongly consistent read at a core succeeds; `None` on timeout.
 fn get_within(world: &mut World, core: usize, patience: Duration) -> Option<bool> {
     let partition = world.partition(core);
     world.run(patience, async move { partition.get(&[11]).await.is_ok() })
@@ -73,7 +73,7 @@ fn after_a_pause_that_the_clock_has_not_counted_a_leader_asks_the_others_before_
         world.pass(SECOND);
         assert_eq!(get_within(&mut world, leader, SOON), Some(true));
 
-        // Here all machines stand still; only the leader has anything to lose by it.
+        // This pauses all machines, but only the leader is affected.
         world.runtime.lose_time(3_000_000_000);
         assert_eq!(get_within(&mut world, leader, SOON), Some(true), "one question and one answer later");
         assert_eq!(world.shard(leader).pause_count(), 1);

@@ -1,10 +1,10 @@
-//! What a core says of its groups without a look at each of them.
+//! The group registry, which answers queries without scanning all groups.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
 use evenkeel_partition::LedNews;
 
-/// Whether a core has something to say about the group, and whether it leads it.
+/// Whether a core reports a change for the group, and whether it leads it.
 fn heard(world: &World, news: &[LedNews], core: usize) -> (bool, bool) {
     let (is_news, led) = (news[core].take().contains(&ID), world.shard(core).led_one(ID));
     assert_eq!(world.shard(core).leader_count(), usize::from(led.is_some()));

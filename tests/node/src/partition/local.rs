@@ -1,4 +1,4 @@
-//! Local indexes: they hold what the items say, in another order, and nobody sees them who has not asked for them.
+//! Local indexes match their items, sort differently, and are invisible to other reads.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -8,7 +8,7 @@ use evenkeel_model::key::{collection_prefix, decode_key, encode_key, successor};
 use evenkeel_model::{AttributeValue, ItemView, KeyValue};
 use evenkeel_partition::{Page, RangeRequest, ReadError};
 
-/// That of `by_value`.
+/// The index id of `by_value`.
 const INDEX: u8 = 2;
 
 /// A group with a local index by `value`.
@@ -69,7 +69,7 @@ fn numbers(page: &Page) -> Vec<u64> {
     page.items.iter().map(|(_, image)| number(image)).collect()
 }
 
-/// Reads everything in pages of so many rows.
+/// Reads everything in pages of the requested size.
 fn in_pages(world: &mut World, core: usize, mut wanted: Wanted) -> Vec<u64> {
     let mut found = Vec::new();
     loop {

@@ -1,4 +1,4 @@
-//! A group with a log replica: what it holds, what it lets go of, and what becomes of the others.
+//! A group with a log replica: what it retains and trims, and the effect on other members.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -6,7 +6,7 @@ use evenkeel_model::Seat;
 use evenkeel_partition::{ReadError, WriteError};
 use evenkeel_paxos::MemberKind;
 
-/// The core that the log replica comes to.
+/// The log replica's core.
 const SPARE: usize = 3;
 
 fn put(world: &mut World, core: usize, key: [u8; 2], value: &str) -> Result<(), WriteError> {
@@ -14,7 +14,7 @@ fn put(world: &mut World, core: usize, key: [u8; 2], value: &str) -> Result<(), 
     world.run(5 * SECOND, async move { partition.put(&key, &item).await }).expect("it is answered")
 }
 
-/// Writes as a client does: it repeats whatever was not answered.
+/// Writes like a client, retrying until acknowledged.
 fn insist(world: &mut World, key: [u8; 2], value: &str) {
     let tried = (0..5).any(|_| {
         let leader = world.leader();
@@ -34,8 +34,8 @@ fn held_bytes(world: &World) -> u64 {
     world.engines[SPARE].as_ref().unwrap().statistics().pending_bytes
 }
 
-/// A group in which a log replica has taken the place of a lost member; yields the core of the leader and that of the
-/// other member with a tree.
+/// A group in which a log replica has replaced a lost member. Returns the cores of the leader and the other storage
+/// replica.
 fn with_log_replica(seed: u64) -> (World, usize, usize) {
     let mut world = World::new(seed, 16 << 10);
     let leader = world.leader();

@@ -1,4 +1,4 @@
-//! Cores that share many groups and take time for each message: if they ask too much at once, no answer comes in time.
+//! Cores with many groups and a per-message cost, where too many concurrent requests all time out.
 
 use crate::partition::world::{World, seat, seeds};
 use evenkeel_model::PartitionId;
@@ -9,7 +9,7 @@ const GROUPS: u64 = 1500;
 const WORK: Duration = Duration::from_micros(100);
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
-/// Waits until all groups are led; yields how long that took, unless it takes too long.
+/// Waits until all groups have leaders. Returns the elapsed time, or `None` on timeout.
 fn until_led(world: &mut World) -> Option<Duration> {
     let looks = (1..100).find(|_| {
         world.pass(LOOK_PAUSE);

@@ -1,9 +1,9 @@
-//! Merges of all members, which end at marks in the log.
+//! All members' flushes end at consistency points.
 
 use crate::partition::world::*;
 use evenkeel_storage::Mark;
 
-/// The mark at which the last merges of all members have ended, if it is the same one.
+/// The consistency point of all members' last flushes, if it is the same.
 pub fn common_mark(world: &World) -> Option<Mark> {
     let marks = [0, 1, 2].map(|core| world.partition(core).report().mark);
     let first =
@@ -27,7 +27,7 @@ fn merges_of_all_members_end_at_the_same_marks_with_the_same_content() {
         world.pass(3 * MARK_INTERVAL);
         assert_eq!(world.partition(leader).applied(), quiet, "without writes there is nothing to mark");
 
-        // A member that stands still while the others mark the log merges there when it comes to it.
+        // A stalled member flushes at the consistency point once it catches up.
         let behind = (leader + 1) % 3;
         world.cut_off(behind, true);
         put(&mut world, leader, 15, "b").unwrap().unwrap();
@@ -39,7 +39,7 @@ fn merges_of_all_members_end_at_the_same_marks_with_the_same_content() {
         let second = common_mark(&world).unwrap();
         assert_ne!(second.content_hash, first.content_hash);
 
-        // A start passes over marks that were not merged yet; the log goes on.
+        // Recovery skips unflushed consistency points, and the log continues.
         put(&mut world, leader, 16, "c").unwrap().unwrap();
         world.crash(behind);
         world.start(behind);

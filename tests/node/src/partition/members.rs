@@ -1,4 +1,4 @@
-//! How new members come into a group: numbers are reserved for them, and a group of one grows to three.
+//! Adding members: id reservation, and growth from one member to three.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// A partition that begins with one copy, on core 0.
+/// A partition that starts with one replica, on core 0.
 const SINGLE: PartitionId = PartitionId(8);
 /// The keys written before it grows.
 const EARLY: [u8; 4] = [11, 12, 13, 14];
@@ -41,7 +41,7 @@ fn leader(world: &mut World) -> usize {
     find(world).unwrap()
 }
 
-/// Makes the partition and two members that may join it.
+/// Creates the partition and two members that may join it.
 fn create(world: &mut World) -> [Seat; 2] {
     let row = || encode_item(&PartitionRow { id: SINGLE, ..row() }.to_attributes());
     let shard = world.shard(0);
@@ -62,7 +62,7 @@ fn create(world: &mut World) -> [Seat; 2] {
 fn grow(world: &mut World, add: [Seat; 2]) -> bool {
     let leader = leader(world);
     let partition = single(world, leader).unwrap();
-    // Refused if it has grown before.
+    // Rejected if it has already grown.
     let _ = partition.membership().grow(add);
     world.until(5 * SECOND, |_| partition.redirect().members.seats().count() == 3)
 }
@@ -110,7 +110,7 @@ fn a_write_behind_a_change_that_is_not_chosen_yet_is_told_so() {
     crate::partition::world::put(&mut world, leader, 11, "x").unwrap().unwrap();
 }
 
-/// An idle group that knows a new member on the spare core; yields the leader and both.
+/// An idle group with a new replica on the spare core. Returns the world, the leader and that replica.
 fn with_newcomer(seed: u64) -> (World, usize, Seat) {
     let mut world = World::new(seed, 1 << 20);
     let leader = world.leader();
@@ -121,7 +121,7 @@ fn with_newcomer(seed: u64) -> (World, usize, Seat) {
     (world, leader, add)
 }
 
-/// Has the leader take the new member in, which hears nothing of that at first.
+/// Starts admitting the new member, which at first receives no messages.
 fn swap_unheard(world: &mut World, leader: usize, add: Seat) {
     world.cut_off(3, true);
     world.partition(leader).membership().swap(seat((leader + 1) % 3).member, add).unwrap();

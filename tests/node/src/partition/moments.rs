@@ -1,4 +1,4 @@
-//! Moments that are over for an archive, and content with its place in the log.
+//! Closed times for the archive, and snapshots with their log positions.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -19,7 +19,7 @@ fn now(world: &World) -> Timestamp {
     Timestamp(world.runtime.wall_ns())
 }
 
-/// Closes the present moment and has a member with a slow clock lead; yields whether what that one writes is later.
+/// Closes the current time, then elects a member with a slow clock. Returns whether its writes get later timestamps.
 fn stays_closed(seed: u64, mistakes: &'static [Mistake]) -> bool {
     let mut world = World::new(seed, 1 << 20);
     world.runtime.set_mistakes(mistakes);

@@ -1,4 +1,4 @@
-//! Keeping something in step with the content of a member.
+//! Watching the keys that a replica applies.
 
 use crate::harness::SECOND;
 use crate::partition::world::{World, item};

@@ -1,4 +1,4 @@
-//! How soon followers show what was written, and what that costs.
+//! How soon writes become visible on followers, and at what cost.
 
 use crate::harness::SECOND;
 use crate::partition::world::{MARK_INTERVAL, TestPartition, World, item, seeds};
@@ -35,7 +35,7 @@ fn an_acknowledged_write_is_soon_on_all_members_and_an_idle_group_says_nothing()
         let is_shown = |world: &World| (0..3).all(|core| world.partition(core).applied() >= written);
         assert!(world.until(SHOWN_WITHIN, is_shown), "{}", world.describe((leader + 1) % 3));
 
-        // Later the log is marked, which is an entry too.
+        // A consistency point follows later, which is an entry too.
         world.pass(3 * MARK_INTERVAL);
         let entries = partition.applied().0 - applied;
         let notices = world.network.notices.get() - said;

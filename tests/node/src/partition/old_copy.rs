@@ -1,4 +1,4 @@
-//! A core whose disk was restored from an older copy: the cores that know of more keep it out of every group.
+//! A core with a stale disk image is kept out of every group by peers that have seen more.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -23,8 +23,8 @@ fn found(world: &mut World) -> usize {
     world.run(5 * SECOND, read).unwrap()
 }
 
-/// A group of three members. The first has acknowledged writes that are no longer on its disk. The second has heard of
-/// the first one's log, but never of the writes. The third has the writes and is away. Yields them in this order.
+/// Three members, returned in this order. The first has lost acknowledged writes. The second knows the first's WAL
+/// position but not the writes. The third has the writes and is down.
 fn with_an_old_copy(seed: u64, mistakes: &'static [Mistake]) -> (World, [usize; 3]) {
     let mut world = World::new(seed, 1 << 20);
     world.runtime.set_mistakes(mistakes);
@@ -42,11 +42,11 @@ fn with_an_old_copy(seed: u64, mistakes: &'static [Mistake]) -> (World, [usize; 
         }
     };
     world.run(5 * SECOND, puts).unwrap();
-    // The others hear of a log five times a second.
+    // WAL positions are reported five times per second.
     world.pass(SECOND / 2);
     world.crash(old);
     world.put_back(old, copy);
-    // What is known of a core is written down when it has fallen silent.
+    // A peer's position is persisted when it becomes unreachable.
     world.pass(2 * SECOND);
     world.crash(leader);
     world.heal();
@@ -62,7 +62,7 @@ fn an_older_copy_is_refused_and_nothing_acknowledged_is_lost() {
             world.crash(other);
             world.start(other);
         }
-        // It starts so often where nobody hears it that its log gets longer than it was.
+        // Restart it in isolation until its WAL is longer than before.
         world.cut_off(old, true);
         for _ in 0..8 {
             world.start(old);

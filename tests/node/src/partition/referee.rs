@@ -1,4 +1,4 @@
-//! Somebody who knows from elsewhere what members must hold.
+//! An independent verifier of replica contents.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 const KEYS: u8 = 100;
 
-/// Knows what one core holds, and that this is right.
+/// A verifier that treats one core's data as correct.
 #[derive(Default)]
 struct Judge {
     right: RefCell<Option<Engine<MemoryDisk, TestRuntime>>>,
@@ -57,7 +57,7 @@ fn one_right_copy_against_two() {
         let (_, items) = world.content(right);
         // Members may also be compared while this is being done.
         judge.right.replace(world.engines[right].clone());
-        // Both have the same in place of an item, so most members hold it.
+        // Both get the same wrong item, so the majority is wrong.
         wrong.into_iter().for_each(|core| world.falsify(core, &items[50].0, &items[51].1));
         begin_comparison(&mut world, leader);
         let are_mended = |world: &World| wrong.into_iter().all(|core| world.shard(core).mended_count() > 0);

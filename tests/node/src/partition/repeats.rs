@@ -1,4 +1,4 @@
-//! Writes that are repeated with their token: applied once, and answered with their first outcome.
+//! Writes retried with their token are applied once and return their first outcome.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -62,7 +62,7 @@ fn a_repeated_write_is_applied_once_and_gives_the_first_outcome() {
     assert_eq!(repeat(&mut world, last, 6).unwrap().unwrap(), 6);
 }
 
-/// Makes 64 items of 100 KiB, adds one to each with these terms, and does that again; yields the second answers.
+/// Creates 64 items of 100 KiB, increments each with these options, and retries. Returns the retries' responses.
 fn repeat_updates_of_large_items(world: &mut World, wanted: Wanted) -> Vec<Result<Written, WriteError>> {
     let leader = world.leader();
     let partition = world.partition(leader);

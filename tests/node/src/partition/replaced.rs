@@ -1,4 +1,4 @@
-//! Members that are lost, or whose log lost records, and the new ones that take their places.
+//! Replacing members that are lost or whose WAL lost records.
 
 use crate::harness::SECOND;
 use crate::partition::{marks::common_mark, world::*};
@@ -28,7 +28,7 @@ fn a_member_is_swapped_for_a_new_one_that_copies_the_content() {
         if kind == MemberKind::Storage {
             world.settle(&[leader, kept, 3]);
         }
-        // The new member counts: with it and one other, writes go on, also after restarts.
+        // The new member votes: it and one other form a quorum, even after restarts.
         world.crash(3);
         world.start(3);
         world.crash(leader);
@@ -49,8 +49,7 @@ fn a_member_whose_log_lost_records_is_silent_and_another_one_takes_its_place_the
         for count in 0..20u8 {
             put(&mut world, leader, 11 + count % 8, &format!("{count}")).unwrap().unwrap();
         }
-        // After this merge the next one is an interval away. So the write below is in the log only, and no flip saves
-        // it.
+        // The next flush is an interval away, so the write below is only in the WAL and no checkpoint saves it.
         assert!(world.until(4 * MARK_INTERVAL, |world| common_mark(world).is_some()), "seed={seed}");
         put(&mut world, leader, 19, "in the log only").unwrap().unwrap();
         world.settle(&[0, 1, 2]);
@@ -76,7 +75,7 @@ fn a_member_whose_log_lost_records_is_silent_and_another_one_takes_its_place_the
         let refused = world.run(5 * SECOND, again).unwrap();
         assert!(matches!(refused, Err(CreateError::Forgotten { .. })), "seed={seed}: {refused:?}");
 
-        // It is still silent after another start, and a member with a fresh number takes its place.
+        // It stays inactive after another restart, and a member with a fresh id replaces it.
         world.crash(lost);
         world.start(lost);
         assert!(world.shard(lost).broken_copy(ID).is_some(), "seed={seed}");
@@ -91,7 +90,7 @@ fn a_member_whose_log_lost_records_is_silent_and_another_one_takes_its_place_the
             |world: &World| world.partition(leader).redirect().members.seats().any(|seat| seat == add);
         assert!(world.until(10 * SECOND, joined), "seed={seed}: {}", world.describe(leader));
         world.settle(&[0, 1, 2]);
-        // It counts: with it and one other, writes go on.
+        // It votes: it and one other form a quorum.
         world.crash(leader);
         let next = world.leader();
         put(&mut world, next, 12, "later").unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! What a group knows of its table, through crashes, copies and orders that come late.
+//! Table settings across crashes, snapshots and late commands.
 
 use crate::harness::SECOND;
 use crate::partition::world::{World, item, place, seat, seeds};
@@ -130,7 +130,7 @@ fn an_older_version_is_not_written_behind_a_newer_one_that_is_under_way() {
     assert!(world.until(5 * SECOND, |_| answered.get() == 2));
     world.settle(&[0, 1, 2]);
     assert_eq!(known(&world), [settings(5); 3]);
-    // A start hears of the last settings in the log only.
+    // Recovery returns only the last settings in the log.
     (0..3).for_each(|core| world.crash(core));
     (0..3).for_each(|core| world.start(core));
     world.leader();

@@ -23,7 +23,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// The slot of a new partition's first write. The slot before it holds the entry by which its leader begins.
+/// The slot of a new partition's first write, after the leader's initial no-op.
 const FIRST: Slot = Slot(2);
 
 fn open(runtime: &TestRuntime, disk: &MemoryDisk, table_bytes_max: u64) -> TestShard {
@@ -395,7 +395,7 @@ fn the_only_copy_is_refused_when_it_lacks_something_until_the_loss_is_accepted()
     let twice = runtime.block_on(&disk, shard.accept_loss(ID));
     assert!(matches!(twice, Err(RecoverError::Whole(ID))), "{twice:?}");
 
-    // All but the lost write is there. The partition takes writes, and every later start finds it whole.
+    // Only the lost write is missing. The partition accepts writes and is intact after every later restart.
     let partition = shard.serving(ID, GENERATION).unwrap();
     runtime.block_on(&disk, put(&partition, &[18], &item("y"), false)).unwrap();
     drop((partition, shard));
@@ -446,7 +446,7 @@ fn a_member_that_no_group_has_taken_in_gives_way_to_a_later_one() {
     }
 }
 
-/// A disk whose log is as a program would have begun it that knows only the earliest version.
+/// A disk with a WAL in the earliest format version.
 fn disk_of_the_earliest_program() -> MemoryDisk {
     let (runtime, disk) = (TestRuntime::new(2), MemoryDisk::automatic());
     drop(open(&runtime, &disk, 1 << 20));

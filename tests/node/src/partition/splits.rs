@@ -1,4 +1,4 @@
-//! A partition that is split goes on in its halves, whoever dies or is away meanwhile.
+//! A split completes whichever members crash or are unreachable.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -16,7 +16,7 @@ fn plan() -> PlannedSplit {
     PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) }
 }
 
-/// Tells the member on a core to split the partition.
+/// Sends the split command to the member on a core.
 fn order(world: &mut World, core: usize) -> Result<(), WriteError> {
     let partition = world.partition(core);
     world.run(5 * SECOND, async move { partition.splitter().split(&plan()).await }).expect("it is answered")
@@ -34,7 +34,7 @@ fn split(world: &mut World, leader: usize) {
     panic!("not all members get ready");
 }
 
-/// The member that answers for a key, in whatever partition owns it by now.
+/// The replica that serves a key, in whichever partition owns it now.
 fn owner(world: &World, key: u8) -> Option<Rc<TestPartition>> {
     let mut up = (0..3).filter(|&core| world.is_up(core)).map(|core| world.shard(core));
     up.find_map(|shard| {
@@ -43,7 +43,7 @@ fn owner(world: &World, key: u8) -> Option<Rc<TestPartition>> {
     })
 }
 
-/// Writes a key, and repeats that until it is answered; yields where the write stands.
+/// Writes a key, retrying until acknowledged. Returns its slot.
 fn write(world: &mut World, key: u8, value: &str, sequence: u64) -> Slot {
     for attempt in 0..100 {
         assert!(world.until(20 * SECOND, |world| owner(world, key).is_some()), "nobody answers for {key}");
@@ -62,12 +62,12 @@ fn write(world: &mut World, key: u8, value: &str, sequence: u64) -> Slot {
     panic!("the write of {key} is not made");
 }
 
-/// Writes all keys; yields where the writes stand. Equal sequences name the same writes.
+/// Writes all keys and returns their slots. Equal sequences identify the same writes.
 fn write_each(world: &mut World, value: &str, sequence: u64) -> Vec<Slot> {
     KEYS.map(|key| write(world, key, value, sequence + u64::from(key))).collect()
 }
 
-/// What a core holds in both halves.
+/// A core's items in both children.
 fn content(world: &mut World, core: usize) -> Items {
     let halves = world.shard(core).heirs(ID);
     let read = async move {
@@ -84,7 +84,7 @@ fn content(world: &mut World, core: usize) -> Items {
     world.run(5 * SECOND, read).expect("an eventual read waits for nobody")
 }
 
-/// Waits until all cores have applied the same in both halves; yields the values that they hold then.
+/// Waits until all cores have applied the same slots in both children. Returns their values.
 fn settle(world: &mut World) -> Vec<(u8, String)> {
     let applied = |world: &World, core: usize| -> Vec<Slot> {
         world.shard(core).heirs(ID).iter().map(|half| half.applied()).collect()
@@ -155,7 +155,7 @@ fn a_split_outside_the_range_or_that_a_member_cannot_follow_is_refused() {
     write(&mut world, 11, "first", 1);
 }
 
-/// Makes the member of a half that belongs on a core, unless it is there.
+/// Creates a child's replica on a core, unless it exists.
 fn make(world: &mut World, core: usize, row: &PartitionRow) -> Result<(), CreateError> {
     let founder = *row.founders.iter().find(|seat| seat.place == place(core)).unwrap();
     let (shard, row) = (world.shard(core), row.clone());
@@ -166,8 +166,7 @@ fn make(world: &mut World, core: usize, row: &PartitionRow) -> Result<(), Create
     world.run(5 * SECOND, made).expect("it is answered")
 }
 
-/// Does what the control plane does until all cores have both halves: has the partition split, and then has each core
-/// make what it lacks.
+/// Acts as the control plane: splits the partition, then creates missing child replicas until all cores have both.
 fn finish(world: &mut World) {
     for _ in 0..60 {
         let halves = [0, 1, 2].map(|core| world.shard(core).heirs(ID));
@@ -178,7 +177,7 @@ fn finish(world: &mut World) {
         let leader = (0..3).find(|&core| world.network.serving(core).is_some_and(serves));
         if let Some(halves) = halves.iter().find(|halves| halves.len() == 2) {
             for (core, half) in (0..3).flat_map(|core| halves.iter().map(move |half| (core, half))) {
-                // Refused for a while where the split was missed.
+                // Temporarily rejected where the split was missed.
                 let _ = make(world, core, half.row());
             }
         } else if let Some(leader) = leader {
@@ -241,7 +240,7 @@ fn halves_and_the_outcomes_that_they_know_survive_a_restart() {
         let slots = write_each(&mut world, "first", 0);
         split(&mut world, leader);
         write_each(&mut world, "second", 100);
-        // Meanwhile what they share on the disk is cut, or not yet.
+        // Their shared tree may or may not be split meanwhile.
         let pause = Duration::from_millis(world.random.below(2_000));
         world.pass(pause);
         (0..3).for_each(|core| world.crash(core));
@@ -374,7 +373,7 @@ fn a_half_can_be_split_at_once_and_what_comes_of_it_survives_a_restart() {
         let count = |world: &World| [0, 1, 2].map(|core| world.shard(core).partition_count());
         for _ in 0..100 {
             if let Some(half) = owner(&world, 11).filter(|half| half.row().id == plan().left) {
-                // Refused until all members are ready.
+                // Rejected until all members are ready.
                 world.run(5 * SECOND, async move { half.splitter().split(&again()).await });
             }
             world.pass(SECOND / 10);

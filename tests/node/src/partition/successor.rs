@@ -1,4 +1,4 @@
-//! A new member on a shard that still has the copy of a member that was replaced.
+//! A new member on a shard that still has a replaced member's data.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -8,7 +8,7 @@ use evenkeel_partition::{CreateError, ReadError, WriteError};
 use evenkeel_paxos::{MemberId, MemberKind};
 
 const SPARE: usize = 3;
-/// What the group knows of its table before a member is replaced.
+/// The table settings before the replacement.
 const SETTINGS: PartitionSettings = PartitionSettings {
     version: 7,
     throughput: None,
@@ -30,8 +30,8 @@ fn swap(world: &mut World, leader: usize, remove: MemberId, add: Seat) {
     assert!(world.until(20 * SECOND, joined), "{}", world.describe(leader));
 }
 
-/// A member is replaced while its core is away; yields the leader, the core that is back with the old copy, and the
-/// member that has come in.
+/// Replaces a member while its core is down. Returns the leader, the restarted core with the orphan, and the new
+/// member.
 fn with_a_copy_left(seed: u64) -> (World, usize, usize, MemberId) {
     let mut world = World::new(seed, 64 << 10);
     let leader = world.leader();
@@ -77,7 +77,7 @@ fn a_new_member_goes_on_with_the_copy_that_a_replaced_one_has_left() {
         swap(&mut world, leader, present, add);
         world.settle(&[leader, (back + 1) % 3, back]);
         assert_eq!(world.network.bases.borrow().len(), copies, "nothing is copied");
-        // It counts: with it and one other, writes go on.
+        // It votes: it and one other form a quorum.
         let third = (0..3).find(|core| ![leader, back].contains(core)).unwrap();
         world.crash(third);
         let leader = world.leader();

@@ -1,4 +1,4 @@
-//! What a transaction has prepared is written or dropped as it is decided, whoever leads by then.
+//! Prepared writes are committed or discarded as decided, across leader changes.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -13,7 +13,7 @@ use evenkeel_storage::Refused;
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// What a transaction wants of the item with this key.
+/// A transaction's action on the item with this key.
 #[derive(Clone)]
 enum Wish {
     Put(u8, String),
@@ -95,7 +95,7 @@ fn read_together(world: &mut World, core: usize, keys: &'static [u8]) -> Result<
         .expect("it is answered")
 }
 
-/// A group that makes these mistakes, and its leader.
+/// A group with these mutants enabled, and its leader.
 fn careless(mistakes: &'static [Mistake]) -> (World, usize) {
     let mut world = World::new(11, 1 << 20);
     world.runtime.set_mistakes(mistakes);
@@ -104,7 +104,7 @@ fn careless(mistakes: &'static [Mistake]) -> (World, usize) {
     (world, leader)
 }
 
-/// Has the leader split the partition as soon as that is possible; the cell says when it is done.
+/// Splits the partition as soon as possible. The returned flag is set on completion.
 fn begin_split(world: &World, leader: usize) -> Rc<Cell<bool>> {
     let (partition, is_split) = (world.partition(leader), Rc::new(Cell::new(false)));
     let (runtime, over) = (world.runtime.clone(), is_split.clone());
@@ -119,13 +119,13 @@ fn begin_split(world: &World, leader: usize) -> Rc<Cell<bool>> {
     is_split
 }
 
-/// Waits for the end of a split; yields who leads the halves.
+/// Waits for a split to finish. Returns the children's leaders.
 fn halves(world: &mut World, is_split: &Cell<bool>) -> [Rc<TestPartition>; 2] {
     assert!(world.until(5 * SECOND, |_| is_split.get()));
     [0, 1].map(|at| half(world, at))
 }
 
-/// What is wrong with each action, and the text of the item that a refusal shows.
+/// Each action's error, and the text of the item returned with it.
 fn faults(refused: Result<PreparedAs, WriteError>) -> Vec<(FaultKind, Option<String>)> {
     match refused.unwrap() {
         PreparedAs::Refused(faults) => {
@@ -135,7 +135,7 @@ fn faults(refused: Result<PreparedAs, WriteError>) -> Vec<(FaultKind, Option<Str
     }
 }
 
-/// What a key has; nothing if there is no item.
+/// A key's value; `None` if there is no item.
 fn found(world: &mut World, core: usize, key: u8) -> Option<String> {
     get(world, core, key).expect("a leader answers")
 }
@@ -261,7 +261,7 @@ fn a_late_copy_of_a_message_prepares_nothing() {
         let refused = prepare(&mut world, leader, late);
         assert!(matches!(refused, Ok(PreparedAs::OtherTime(_))), "{refused:?}");
     }
-    // One that took its time is none, whatever others have written meanwhile.
+    // A merely slow prepare is not a late duplicate, whatever others have written meanwhile.
     assert!(matches!(prepare(&mut world, leader, &slow), Ok(PreparedAs::Ready(_))));
     finish(&mut world, leader, 3, false);
 
@@ -306,7 +306,7 @@ fn a_partition_is_split_when_nothing_is_prepared() {
     assert_eq!(new.as_deref().map(text).as_deref(), Some("new"));
 }
 
-/// Commits what was prepared before somebody wished for a split; yields the item in the right half.
+/// Commits a transaction prepared before a split request. Returns the item in the right child.
 fn committed_around_a_split(mistakes: &'static [Mistake]) -> Option<String> {
     let (mut world, leader) = careless(mistakes);
     let open = Message::new(&world, 1, false, put_all(16..17, "new"));
@@ -327,18 +327,18 @@ fn committed_around_a_split(mistakes: &'static [Mistake]) -> Option<String> {
 #[test]
 fn a_split_loses_nothing_that_is_prepared() {
     assert_eq!(committed_around_a_split(&[]).as_deref(), Some("new"));
-    // The half says that all is done, because it knows of nothing.
+    // The child reports success because it knows of no prepared writes.
     assert_eq!(committed_around_a_split(&[mistakes::SPLIT_WHILE_PREPARED]), None);
 }
 
-/// Splits a partition that has carried out a request, and repeats that; yields what the right half says.
+/// Commits a request, splits the partition and retries the request. Returns the right child's response.
 fn repeated_behind_a_split(mistakes: &'static [Mistake]) -> PreparedAs {
     let (mut world, leader) = careless(mistakes);
     let first = Message::new(&world, 1, true, put_all(16..17, "a"));
     assert!(matches!(prepare(&mut world, leader, &first), Ok(PreparedAs::Done(_))));
     let is_split = begin_split(&world, leader);
     let [_, right] = halves(&mut world, &is_split);
-    // Whoever has not heard the answer asks by the same name, under another number.
+    // A client without a response retries with the same token and a new transaction id.
     let again = Message { number: 2, time: world.runtime.wall_ns(), ..first };
     world.run(5 * SECOND, async move { send(&right, &again).await }).unwrap().unwrap()
 }
@@ -387,13 +387,13 @@ fn what_one_entry_cannot_hold_is_written_by_several() {
     );
 }
 
-/// Reads an item together with others while the commit that replaces it is proposed, and not applied.
+/// Reads an item transactionally while its commit is proposed but not applied.
 fn read_during_commit(mistakes: &'static [Mistake]) -> Result<Together, ReadError> {
     let (mut world, leader) = careless(mistakes);
     put(&mut world, leader, 11, "old").unwrap().unwrap();
     let message = Message::new(&world, 1, false, put_all(11..12, "new"));
     assert!(matches!(prepare(&mut world, leader, &message), Ok(PreparedAs::Ready(_))));
-    // Nobody hears of the commit.
+    // The commit reaches no follower.
     world.cut_off(leader, true);
     let (partition, decided) = (world.partition(leader), Timestamp(world.runtime.wall_ns()));
     let committing = partition.clone();
@@ -411,7 +411,7 @@ fn an_item_is_not_read_together_with_others_before_its_commit_is_applied() {
     assert_eq!(shown.items[0].1.as_deref().map(text).as_deref(), Some("old"));
 }
 
-/// Asks a deposed leader, which does not know that it is one, to commit what the next leader has prepared.
+/// Sends an unknowingly deposed leader the commit for a transaction that its successor prepared.
 fn finish_at_deposed_leader(mistakes: &'static [Mistake]) -> Result<(), WriteError> {
     let (mut world, deposed) = careless(mistakes);
     world.cut_off(deposed, true);
@@ -430,13 +430,13 @@ fn finish_at_deposed_leader(mistakes: &'static [Mistake]) -> Result<(), WriteErr
 #[test]
 fn only_a_leader_that_is_sure_says_that_nothing_is_prepared() {
     assert!(finish_at_deposed_leader(&[]).is_err());
-    // Whoever hears this lets the ledger forget the transaction, and then the item is never written.
+    // After this response the coordinator deletes the ledger row, and the item is never written.
     finish_at_deposed_leader(&[mistakes::NOTHING_PREPARED_UNSURE]).unwrap();
 }
 
 #[test]
 fn what_is_late_of_an_attempt_does_not_touch_the_next_one_which_has_another_number() {
-    // With the same number the commit finds nothing here, and the other partitions write their part.
+    // With the same id the commit finds nothing here, while the other partitions write their part.
     for (next, expected) in [(2, "new"), (1, "old")] {
         let mut world = World::new(17, 1 << 20);
         let former = world.leader();
@@ -444,7 +444,7 @@ fn what_is_late_of_an_attempt_does_not_touch_the_next_one_which_has_another_numb
         let first = Message::new(&world, 1, false, put_all(11..12, "new"));
         assert!(matches!(prepare(&mut world, former, &first), Ok(PreparedAs::Ready(_))));
         finish(&mut world, former, 1, false);
-        // Whoever leads next does not know the numbers of transactions that are over.
+        // The next leader does not know the ids of finished transactions.
         world.crash(former);
         let leader = world.leader();
         let second = Message::new(&world, next, false, put_all(11..12, "new"));

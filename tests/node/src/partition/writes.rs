@@ -1,4 +1,4 @@
-//! Writes to three replicas: how they spread, what a condition waits for, and that they outlive crashes.
+//! Writes to three replicas: replication, what conditions wait for, and crash durability.
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
@@ -149,7 +149,7 @@ fn everything_acknowledged_survives_a_crash_of_everything() {
                 put(&mut world, leader, 11 + key, &value).unwrap().unwrap();
                 acknowledged.push((11 + key, value));
             }
-            // One under way.
+            // One write in flight.
             let (partition, item) = (world.partition(leader), item("lost"));
             world.runtime.spawn(async move { drop(partition.put(&[19], &item).await) });
             (0..world.random.below(6)).for_each(|_| world.turn());

@@ -1,15 +1,15 @@
-//! What an alarm is made of.
+//! The types that define an alarm.
 
-/// A reason to call somebody.
+/// An alerting rule.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Alarm {
     /// Its name.
     pub name: &'static str,
-    /// What is looked at.
+    /// The evaluated expression.
     pub value: Value,
-    /// What it is divided by, if the answer is a share.
+    /// The denominator, for a ratio.
     pub per: Option<Value>,
-    /// When there is reason to call.
+    /// The firing condition.
     pub when: When,
     /// How long that must hold, in seconds.
     pub lasts_s: u32,
@@ -17,7 +17,7 @@ pub struct Alarm {
     pub severity: Severity,
     /// How `{value}` is written.
     pub shown: Shown,
-    /// What is the matter. `{value}` stands for the answer, and `{table}` for the label of this name.
+    /// Summary template. `{value}` expands to the value, and `{table}` to the label of that name.
     pub summary: &'static str,
     /// What it means, and what to do.
     pub remedy: &'static str,
@@ -25,91 +25,91 @@ pub struct Alarm {
     pub page: &'static str,
 }
 
-/// A number for each group of series that have some labels in common. Terms are added up series by series before.
+/// An aggregation grouped by labels. The terms are first summed per series.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Value {
-    /// How the series of a group become one number.
+    /// The aggregation operator.
     pub how: How,
-    /// The labels that make a group.
+    /// The grouping labels.
     pub by: &'static [&'static str],
-    /// What is added up.
+    /// The terms to sum.
     pub terms: &'static [Term],
 }
 
-/// How series become one number.
+/// An aggregation operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum How {
-    /// They do not: each series stands for itself.
+    /// No aggregation.
     Each,
     /// Their sum.
     Sum,
-    /// The greatest.
+    /// The maximum.
     Max,
-    /// The least.
+    /// The minimum.
     Min,
-    /// What 99 % of a histogram stay below.
+    /// A histogram's p99.
     Quantile99,
 }
 
-/// Some series of a metric.
+/// A series selector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Term {
     /// The metric.
     pub metric: &'static str,
-    /// Labels, each with the values that count.
+    /// Label matchers, each with its accepted values.
     pub labels: &'static [(&'static str, &'static [&'static str])],
-    /// At which time, or over which.
+    /// The instant or range function.
     pub over: Over,
 }
 
-/// At which time a series is looked at.
+/// How a series is evaluated over time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Over {
-    /// As it is.
+    /// The current value.
     Now,
-    /// How much it rises a second.
+    /// The increase per second.
     Rate {
-        /// Over so many minutes.
+        /// The window length.
         minutes: u32,
     },
-    /// How much it has risen.
+    /// The total increase.
     Increase {
-        /// Over so many minutes.
+        /// The window length.
         minutes: u32,
     },
 }
 
-/// When a number is reason to call.
+/// A threshold condition.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum When {
-    /// Above this one.
+    /// Greater than this.
     Above(f64),
-    /// Below this one.
+    /// Less than this.
     Below(f64),
-    /// If it is this one.
+    /// Equal to this.
     Equals(f64),
 }
 
 /// How urgent an alarm is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// On the next working day.
+    /// Can wait until the next working day.
     Warning,
-    /// At once, also at night.
+    /// Pages immediately.
     Critical,
 }
 
-/// How a number is written for people.
+/// A value's display format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shown {
-    /// As it is.
+    /// A plain number.
     Number,
     /// In per cent.
     Share,
 }
 
 impl When {
-    /// Whether this number is reason to call.
+    /// Whether the value meets the condition.
     pub(crate) fn holds(self, value: f64) -> bool {
         match self {
             When::Above(bound) => value > bound,
@@ -120,7 +120,7 @@ impl When {
 }
 
 impl Severity {
-    /// Its name, by which receivers choose whom they call.
+    /// The label value that receivers route by.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Severity::Warning => "warning",
@@ -130,7 +130,7 @@ impl Severity {
 }
 
 impl Shown {
-    /// A number as people read it.
+    /// Formats a value.
     pub(crate) fn text(self, value: f64) -> String {
         match self {
             Shown::Number => ((value * 10.0).round() / 10.0).to_string(),
@@ -139,7 +139,7 @@ impl Shown {
     }
 }
 
-/// A text of an alarm with something in the place of each name in braces.
+/// Expands the placeholders in an alarm template.
 pub(crate) fn filled(text: &str, by: impl Fn(&str) -> String) -> String {
     let mut parts = text.split('{');
     let mut filled = parts.next().unwrap_or_default().to_owned();

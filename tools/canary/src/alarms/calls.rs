@@ -1,25 +1,25 @@
-//! What a canary tells of alarms: that they begin, that they go on, and that they end.
+//! Alarm notifications: firing, repeated and resolved.
 
 use super::alarm::filled;
 use super::evaluate::{Labels, Lasting};
 use std::collections::BTreeMap;
 
-/// An alarm that goes on is told again after so long, in seconds.
+/// Repeat interval of a firing alarm, in seconds.
 const AGAIN_AFTER_S: u64 = 3600;
 
-/// Something to be told of an alarm.
+/// An alarm notification.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Call {
-    /// The alarm, as it was when it was told first.
+    /// The alarm as first reported.
     pub lasting: Lasting,
-    /// When it has ended, in seconds since 1970; nothing while it lasts.
+    /// When it resolved, in Unix seconds; `None` while firing.
     pub until_s: Option<u64>,
-    /// Whether only the same is told again.
+    /// Whether this is a repeat.
     pub is_repeated: bool,
 }
 
 impl Call {
-    /// What is the matter, in words.
+    /// The expanded summary.
     pub fn summary(&self) -> String {
         let Lasting { alarm, labels, value, .. } = &self.lasting;
         filled(alarm.summary, |name| match name {
@@ -29,13 +29,13 @@ impl Call {
     }
 }
 
-/// The alarms that this canary has told and that last, each with when it was told last.
+/// Firing alarms that this canary has reported, with their last notification times.
 #[derive(Debug, Default)]
 pub struct Calls(BTreeMap<(&'static str, Labels), (Lasting, u64)>);
 
 impl Calls {
-    /// What is to be told at this moment, in seconds since 1970, if these alarms last. `is_ours` says which ones this canary
-    /// has to tell. Whoever has told that an alarm begins also tells that it ends.
+    /// The notifications due at `now_s` (Unix seconds) for these firing alarms. `is_ours` selects those that this
+    /// canary must report. The canary that reports an alarm also resolves it.
     pub fn due(&mut self, now_s: u64, lasting: &[Lasting], is_ours: impl Fn(&Lasting) -> bool) -> Vec<Call> {
         let mut calls = Vec::new();
         for found in lasting {

@@ -1,7 +1,6 @@
-//! Which alarms have a reason: the series that they look at, and for how long their conditions have held.
+//! Alarm evaluation: stores series and tracks how long conditions have held.
 //!
-//! What is seen, and when, comes as arguments. Numbers are made of series as Prometheus makes them, so that both call
-//! somebody for the same reasons.
+//! Samples and time are passed in. Evaluation follows Prometheus, so both fire on the same conditions.
 
 use super::ALARMS;
 use super::alarm::{Alarm, How, Over, Term, Value};
@@ -9,26 +8,26 @@ use crate::scraped::{Sample, Samples};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
-/// Series of one metric that are kept at most. Those of many tables take no room from others.
+/// Series limit per metric, so that per-table metrics cannot crowd out others.
 const SERIES_MAX: usize = 10_000;
-/// Moments that are kept of each: alarms look back for an hour, and canaries look every 30 seconds.
+/// Samples per series: one hour at 30-second intervals.
 const MOMENTS_MAX: usize = 121;
-/// An alarm ends when its condition has not held at so many looks, one after the other.
+/// An alarm resolves after this many consecutive false evaluations.
 const LOOKS_TO_END: u32 = 2;
 
 /// Names and values of labels.
 pub type Labels = BTreeMap<String, String>;
 
-/// An alarm that lasts.
+/// A firing alarm.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Lasting {
-    /// Which one.
+    /// The rule.
     pub alarm: &'static Alarm,
-    /// What it is about.
+    /// The labels of this instance.
     pub labels: Labels,
-    /// The number that is its reason.
+    /// The triggering value.
     pub value: f64,
-    /// Since when that holds, in seconds since 1970.
+    /// Since when the condition has held, in Unix seconds.
     pub since_s: u64,
     /// Whether every canary of the cluster sees the same.
     pub is_shared: bool,
@@ -37,24 +36,24 @@ pub struct Lasting {
 /// Series of metrics, by their names and labels.
 type Memory = BTreeMap<&'static str, BTreeMap<Labels, Series>>;
 
-/// What a series was at the last looks.
+/// A series' recent samples.
 #[derive(Debug, Default)]
 struct Series {
     moments: VecDeque<(u64, f64)>,
     is_shared: bool,
 }
 
-/// A condition that holds, or has held a moment ago.
+/// A condition that holds or recently held.
 #[derive(Debug)]
 struct Held {
     lasting: Lasting,
     /// Whether it has held for long enough.
     is_told: bool,
-    /// Looks at which it has not held since.
+    /// Consecutive false evaluations.
     looks_without: u32,
 }
 
-/// A number that was made of series.
+/// An evaluated value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Found {
     value: f64,
@@ -65,18 +64,18 @@ struct Found {
 #[derive(Debug)]
 pub struct Evaluator {
     alarms: &'static [Alarm],
-    /// How long each metric is kept that an alarm looks at, in seconds.
+    /// Retention of each metric that alarms use, in seconds.
     kept_s: BTreeMap<&'static str, u64>,
     memory: Memory,
-    /// How many series were left out since the last look, by metric.
+    /// Series dropped since the last evaluation, by metric.
     left_out: BTreeMap<&'static str, usize>,
-    /// The metrics of which some were left out before that.
+    /// Metrics that had already dropped series before.
     were_full: BTreeSet<&'static str>,
     held: BTreeMap<(&'static str, Labels), Held>,
 }
 
 impl Evaluator {
-    /// Evaluates these alarms, of which each name stands for one.
+    /// Creates an evaluator. Alarm names must be unique.
     pub fn new(alarms: &'static [Alarm]) -> Evaluator {
         let mut kept_s = BTreeMap::new();
         for term in alarms.iter().flat_map(terms) {
@@ -87,8 +86,7 @@ impl Evaluator {
         Evaluator { alarms, kept_s, memory: Memory::new(), left_out, were_full, held: BTreeMap::new() }
     }
 
-    /// Takes what somebody has shown at this moment, in seconds since 1970. `is_shared` says whether every canary is shown
-    /// the same.
+    /// Ingests samples taken at `now_s` (Unix seconds). `is_shared` means that all canaries see the same.
     pub fn take(&mut self, now_s: u64, samples: Samples, is_shared: bool) {
         for Sample { metric, labels, value } in samples.into_series() {
             let Some((&metric, _)) = self.kept_s.get_key_value(&*metric) else { continue };
@@ -104,7 +102,7 @@ impl Evaluator {
         }
     }
 
-    /// The alarms that last at this moment, after everything was taken that is seen at it.
+    /// Returns the firing alarms. Call it after ingesting all samples for `now_s`.
     pub fn look(&mut self, now_s: u64) -> Vec<Lasting> {
         self.newly_left_out().iter().for_each(|text| tracing::warn!("{text}"));
         self.forget(now_s);
@@ -126,8 +124,7 @@ impl Evaluator {
         self.held.values().filter(|held| held.is_told).map(|held| held.lasting.clone()).collect()
     }
 
-    /// What alarms do not see since the last look, and what to do about it, for each metric of which they saw everything
-    /// before.
+    /// Warnings, with advice, for metrics that have newly exceeded the series limit.
     fn newly_left_out(&mut self) -> Vec<String> {
         let (alarms, left_out) = (self.alarms, mem::take(&mut self.left_out));
         let were_full = mem::replace(&mut self.were_full, left_out.keys().copied().collect());
@@ -144,7 +141,7 @@ impl Evaluator {
         new.map(text).collect()
     }
 
-    /// Forgets what no alarm looks back to.
+    /// Drops expired samples.
     fn forget(&mut self, now_s: u64) {
         for (metric, known) in &mut self.memory {
             let from_s = now_s.saturating_sub(self.kept_s[metric]);
@@ -158,7 +155,7 @@ impl Evaluator {
     }
 }
 
-/// Whether any of the [`ALARMS`] looks at a metric.
+/// Whether any of the [`ALARMS`] uses a metric.
 pub fn is_looked_at(metric: &str) -> bool {
     ALARMS.iter().flat_map(terms).any(|term| term.metric == metric)
 }
@@ -167,7 +164,7 @@ fn terms(alarm: &'static Alarm) -> impl Iterator<Item = &'static Term> {
     [Some(alarm.value), alarm.per].into_iter().flatten().flat_map(|value| value.terms)
 }
 
-/// How far one looks back, in seconds.
+/// The lookback in seconds.
 fn span_s(over: Over) -> u64 {
     match over {
         Over::Now => 0,
@@ -175,7 +172,7 @@ fn span_s(over: Over) -> u64 {
     }
 }
 
-/// What an alarm has to say, by the labels of each reason.
+/// The values that meet an alarm's condition, by labels.
 fn reasons(memory: &Memory, alarm: &Alarm, now_s: u64) -> BTreeMap<Labels, Found> {
     let mut found = numbers(memory, &alarm.value, now_s);
     if let Some(per) = &alarm.per {
@@ -187,12 +184,12 @@ fn reasons(memory: &Memory, alarm: &Alarm, now_s: u64) -> BTreeMap<Labels, Found
         };
         found = found.into_iter().filter_map(share).collect();
     }
-    // Nothing of nothing is no number, and no reason.
+    // 0/0 is NaN, which never fires.
     found.retain(|_, found| alarm.when.holds(found.value));
     found
 }
 
-/// The number of each group of series.
+/// Evaluates each group of series.
 fn numbers(memory: &Memory, value: &Value, now_s: u64) -> BTreeMap<Labels, Found> {
     let mut groups: BTreeMap<Labels, Vec<(Labels, Found)>> = BTreeMap::new();
     for (labels, found) in added_up(memory, value.terms, now_s) {
@@ -230,7 +227,7 @@ fn is_meant(term: &Term, labels: &Labels) -> bool {
     term.labels.iter().all(fits)
 }
 
-/// One number for all series of a group.
+/// Aggregates a group's series.
 fn together(how: How, members: &[(Labels, Found)]) -> Option<Found> {
     let values = members.iter().map(|(_, found)| found.value);
     let value = match how {
@@ -242,7 +239,7 @@ fn together(how: How, members: &[(Labels, Found)]) -> Option<Found> {
     Some(Found { value, is_shared: members.iter().all(|(_, found)| found.is_shared) })
 }
 
-/// What 99 % of a histogram stay below, if there is anything in it. Within a bucket they are taken to lie evenly.
+/// A histogram's p99, interpolated linearly within its bucket; `None` if empty.
 fn quantile_99(members: &[(Labels, Found)]) -> Option<f64> {
     let bucket =
         |(labels, found): &(Labels, Found)| Some((labels.get("le")?.parse::<f64>().ok()?, found.value));
@@ -258,12 +255,12 @@ fn quantile_99(members: &[(Labels, Found)]) -> Option<f64> {
     let place = buckets.iter().position(|(_, below)| *below >= rank)?;
     let (upper, below) = buckets[place];
     let (lower, before) = if place > 0 { buckets[place - 1] } else { (0.0, 0.0) };
-    // Nobody knows how far the last bucket reaches.
+    // The last bucket has no upper bound.
     Some(if upper.is_finite() { lower + (upper - lower) * (rank - before) / (below - before) } else { lower })
 }
 
 impl Series {
-    /// What it is at this moment, or has done until then.
+    /// The value, rate or increase at `now_s`.
     fn over(&self, over: Over, now_s: u64) -> Option<f64> {
         let from_s = now_s.saturating_sub(span_s(over));
         match over {
@@ -273,7 +270,7 @@ impl Series {
         }
     }
 
-    /// How much a counter has risen since then, if it was seen twice. One that begins anew has risen from 0.
+    /// A counter's increase since `from_s`; needs two samples. A reset counts from 0.
     fn rise(&self, from_s: u64) -> Option<f64> {
         let seen = self.moments.iter().filter(|(at_s, _)| *at_s >= from_s);
         let mut values = seen.map(|(_, value)| *value);
@@ -292,7 +289,7 @@ mod tests {
 
     const LOOK_S: u64 = 30;
 
-    /// What a value is after these texts were seen, one every 30 seconds.
+    /// Evaluates a value after these scrapes, 30 seconds apart.
     fn after(value: Value, texts: &[&str]) -> Vec<(String, f64)> {
         let alarm = Alarm { value, per: None, lasts_s: 0, ..ALARMS[0] };
         let mut evaluator = Evaluator::new(Box::leak(Box::new([alarm])));
@@ -327,12 +324,12 @@ mod tests {
             (value(How::Sum, &[], OF_A), &[now], &[("", 8.0)]),
             (value(How::Max, &["at"], HITS), &[now], &[("a", 5.0), ("b", 7.0)]),
             (value(How::Min, &[], HITS), &[now], &[("", 3.0)]),
-            // It is not there any more.
+            // The series has disappeared.
             (value(How::Sum, &[], HITS), &[now, ""], &[]),
             (value(How::Each, &[], RISE), &["hits 9", "hits 1", "hits 4", "hits 6"], &[("", 5.0)]),
             (value(How::Each, &[], RATE), &["hits 1", "hits 4", "hits 7"], &[("", 0.1)]),
             (value(How::Each, &[], RISE), &["hits 7"], &[]),
-            // A counter that begins anew is no rise, and what it counts from then on is one.
+            // A reset is not an increase, but later counts are.
             (value(How::Each, &[], RISE), &["hits 7", "hits 0", "hits 2"], &[("", 2.0)]),
         ];
         for (value, texts, expected) in cases {

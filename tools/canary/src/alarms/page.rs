@@ -1,6 +1,6 @@
-//! The page of the manual about alarms, `docs/alarms.md`, has what the table says of each.
+//! Checks that `docs/alarms.md` matches the alarm table.
 //!
-//! `EVENKEEL_WRITE=1 cargo test --package evenkeel-canary alarms::page` writes it anew, below the mark in it.
+//! `EVENKEEL_WRITE=1 cargo test --package evenkeel-canary alarms::page` regenerates the part below its marker.
 
 use super::ALARMS;
 use super::alarm::{Alarm, Severity, Shown, filled};
@@ -46,7 +46,7 @@ fn sections() -> String {
     titles.into_iter().map(chapter).collect()
 }
 
-/// The name by which links find a heading.
+/// A heading's anchor.
 fn anchor(heading: &str) -> String {
     let kept = heading.chars().filter(|letter| letter.is_alphanumeric() || [' ', '-'].contains(letter));
     kept.collect::<String>().to_lowercase().replace(' ', "-")

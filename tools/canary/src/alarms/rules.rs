@@ -1,4 +1,4 @@
-//! The alarms as rules of Prometheus.
+//! Renders the alarms as Prometheus rules.
 
 use super::alarm::{Alarm, How, Over, Shown, Term, Value, When, filled};
 use evenkeel_units::duration;
@@ -29,7 +29,7 @@ pub fn prometheus_rules(alarms: &[Alarm]) -> String {
     rules
 }
 
-/// When an alarm has a reason, in Prometheus' language.
+/// An alarm's condition in PromQL.
 pub(super) fn condition(alarm: &Alarm) -> String {
     let value = asked(&alarm.value);
     let share = alarm.per.as_ref().map_or_else(String::new, |per| format!(" / {}", asked(per)));

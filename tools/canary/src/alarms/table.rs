@@ -8,7 +8,7 @@ const HOUR: u32 = 60 * MINUTE;
 const DAY_S: f64 = 86_400.0;
 const FIVE_MINUTES: Over = Over::Rate { minutes: 5 };
 
-/// Requests for items, whatever has become of them.
+/// Item requests with any outcome.
 const ASKED: Term = Term { metric: "evenkeel_router_table_requests_total", labels: &[], over: FIVE_MINUTES };
 const CERTIFICATE: Value = Value {
     how: How::Each,

@@ -1,4 +1,4 @@
-//! Alarms for somebody elsewhere: messages as Prometheus' Alertmanager sends them, which receivers everywhere read.
+//! Webhook notifications in Alertmanager's widely supported format.
 
 use super::calls::Call;
 use super::evaluate::Labels;
@@ -19,22 +19,22 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Alerts that wait at most.
+/// Maximum queued alerts.
 const WAITING_MAX: usize = 1000;
-/// Alerts of one message.
+/// Maximum alerts per message.
 const TOLD_AT_ONCE_MAX: usize = 64;
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
-/// Pause after the first attempt that failed. After each further one it is twice as long.
+/// Initial retry backoff, doubled after each failure.
 pub const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Attempts at most for one message. They take an hour, after which an alarm that lasts is told again anyway.
+/// Attempts per message. They span an hour, after which a firing alarm is repeated anyway.
 const ATTEMPTS_MAX: usize = 64;
-/// What to do about a receiver that is not there.
+/// Advice for a receiver that is not found.
 const OTHER_URL: &str = "`alarms.webhook` must be the URL of the alarm receiver";
-/// What Alertmanager says of alerts that go on.
+/// Alertmanager's end time for a firing alert.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// Who tells, and what is known besides.
+/// The sender and context of a notification.
 #[derive(Clone, Debug, Default)]
 pub struct Sender {
     /// The canary, and its zone.
@@ -43,11 +43,11 @@ pub struct Sender {
     pub cluster: Option<String>,
     /// Where the manual is.
     pub manual: Option<String>,
-    /// What may be the reason.
+    /// The probable cause.
     pub cause: Option<String>,
 }
 
-/// An alarm, as a message has it.
+/// An alert in a webhook message.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Alert {
@@ -58,14 +58,14 @@ pub struct Alert {
     ends_at: String,
     #[serde(rename = "generatorURL")]
     generator_url: &'static str,
-    /// The same from every canary, so that receivers put doubles together.
+    /// Identical across canaries, so that receivers can deduplicate.
     fingerprint: String,
     #[serde(skip)]
     is_repeated: bool,
 }
 
 impl Alert {
-    /// What is told of a call.
+    /// Builds the alert for a notification.
     pub fn new(call: &Call, sender: &Sender) -> Alert {
         let alarm = call.lasting.alarm;
         let mut labels = call.lasting.labels.clone();
@@ -97,7 +97,7 @@ fn fingerprint(labels: &Labels) -> String {
     let mut hash = Xxh3::new();
     for text in labels.iter().flat_map(|(name, value)| [name, value]) {
         hash.update(text.as_bytes());
-        // No text of a label holds it.
+        // A separator that cannot occur in a label.
         hash.update(&[0xFF]);
     }
     format!("{:016x}", hash.digest())
@@ -111,7 +111,7 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// Takes one more. If too many wait, those that only repeat something are given up first.
+    /// Queues an alert. A full queue drops repeats first.
     pub fn put(&self, alert: Alert) {
         let mut waiting = self.waiting.borrow_mut();
         if waiting.len() >= WAITING_MAX {
@@ -122,8 +122,8 @@ impl Outbox {
         self.arrived.notify_one();
     }
 
-    /// The next ones, in their order. None stands twice in a message, because receivers take alerts of a message as they
-    /// are at the same time.
+    /// Takes the next batch, in order. An alert appears at most once, because receivers treat a message's alerts as
+    /// simultaneous.
     fn take(&self) -> Vec<Alert> {
         let (mut waiting, mut taken) = (self.waiting.borrow_mut(), Vec::<Alert>::new());
         let is_told =
@@ -134,7 +134,7 @@ impl Outbox {
         taken
     }
 
-    /// Sends what arrives, as long as it is polled; the rest as [`Outbox::send_waiting`].
+    /// Delivers alerts as they are queued; see [`Outbox::send_waiting`].
     pub async fn deliver(
         &self,
         settings: impl Fn() -> AlarmsSection,
@@ -147,8 +147,8 @@ impl Outbox {
         }
     }
 
-    /// Sends what waits, as the configuration of that moment says. `pause` follows the first attempt that fails. What is never
-    /// taken is counted, and keeps back nothing that comes later.
+    /// Sends queued alerts using the current configuration. `pause` is the initial backoff. Undeliverable alerts are
+    /// counted and dropped, so later ones proceed.
     pub async fn send_waiting(
         &self,
         settings: impl Fn() -> AlarmsSection,
@@ -170,10 +170,10 @@ impl Outbox {
     }
 }
 
-/// Sends a message until it is taken.
+/// Sends a message, with retries.
 ///
 /// # Errors
-/// Why it is given up.
+/// The reason for giving up.
 async fn persist(
     text: &Bytes,
     settings: impl Fn() -> AlarmsSection,
@@ -215,11 +215,11 @@ fn message(alerts: &[Alert]) -> Bytes {
     Bytes::from(text.to_string())
 }
 
-/// Why a message was not taken.
+/// A delivery failure.
 #[derive(Debug)]
 struct Refusal {
     reason: String,
-    /// Whether it would be refused again.
+    /// Whether the failure is permanent.
     is_final: bool,
 }
 
@@ -230,7 +230,7 @@ impl From<String> for Refusal {
 }
 
 impl Refusal {
-    /// What an answer means that has this status.
+    /// Classifies an error response.
     fn new(status: StatusCode, said: &[u8]) -> Refusal {
         let advice = match status {
             StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => None,
@@ -335,7 +335,7 @@ mod tests {
         );
     }
 
-    /// Answers the next request with this status; yields its head and its JSON.
+    /// Responds to the next request with `status`. Returns its headers and JSON body.
     async fn receive(listener: &TcpListener, status: u16) -> (String, Value) {
         let (mut stream, _) = listener.accept().await.unwrap();
         let request = testing::request(&mut stream).await;
@@ -343,7 +343,7 @@ mod tests {
         request
     }
 
-    /// What a message tells, in order.
+    /// A message's alerts, in order.
     fn told(message: &Value) -> Vec<String> {
         let alerts = message["alerts"].as_array().unwrap().iter();
         alerts.map(|alert| format!("{} {}", alert["labels"]["instance"], alert["status"])).collect()
@@ -388,8 +388,8 @@ mod tests {
         );
     }
 
-    /// Sends that an alarm begins, that it ends, and so on, to a receiver that answers each request with the next of these
-    /// statuses. Yields what it was told each time, and how many alarms were lost.
+    /// Sends alternating firing and resolved alerts to a receiver that responds with `statuses`. Returns each request's
+    /// content and the number of lost alerts.
     async fn sent(count: usize, statuses: impl Iterator<Item = u16>) -> (Vec<String>, f64) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let webhook = Some(format!("http://{}/hook", listener.local_addr().unwrap()));

@@ -1,4 +1,4 @@
-//! The catalogue of a cluster, as its archive has it.
+//! A cluster's catalogue, rebuilt from its archive.
 
 use super::ArchiveError;
 use super::place::Archive;
@@ -10,13 +10,13 @@ use evenkeel_model::catalogue::{
 };
 use evenkeel_model::{Attributes, ItemView, PartitionId, TableId, Timestamp};
 
-/// What a cluster had at a time.
+/// The catalogue at a point in time.
 #[derive(Clone, Debug, Default)]
 pub struct Catalogue {
     pub tables: Vec<TableRow>,
     pub partitions: Vec<PartitionRow>,
     pub users: Vec<UserRow>,
-    /// The tables that can be restored to any second.
+    /// Tables with point-in-time recovery.
     pub recoveries: Vec<RecoveryRow>,
     /// When its last row was written.
     pub time: Timestamp,

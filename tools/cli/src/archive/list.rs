@@ -8,19 +8,19 @@ use evenkeel_model::{PartitionId, Slot, TableId, Timestamp};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an archive has of a table.
+/// A table's archive summary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Summary {
     partitions: u64,
-    /// From when on each partition is there that has not come of another one; nothing if no time is.
+    /// The earliest restorable time of each root partition; `None` if it has none.
     begins: Vec<Option<Timestamp>>,
     /// The last entry.
     to: Timestamp,
     objects: u64,
     bytes: u64,
-    /// How often seconds were lost.
+    /// Number of gaps.
     gaps: u64,
-    /// Those whose objects were seen.
+    /// Partitions with listed objects.
     seen: BTreeSet<PartitionId>,
 }
 
@@ -81,7 +81,7 @@ impl Summary {
         let last = logs().map(|log| log.time).chain(bases.iter().map(|base| base.time)).max();
         self.to = self.to.max(last.unwrap_or_default());
         self.partitions += u64::from(!logs().any(|log| log.is_end));
-        // Halves are there as long as what they were split from is.
+        // Child partitions are restorable as far back as their parent.
         if !names().filter_map(parent_in).any(|parent| self.seen.contains(&parent)) {
             let first = logs().filter(|log| log.first == Slot(1)).map(|log| log.time);
             self.begins.push(first.chain(bases.iter().map(|base| base.time)).min());
@@ -89,7 +89,7 @@ impl Summary {
         self.seen.insert(folder.partition);
     }
 
-    /// From when on all of it is there.
+    /// The earliest time at which the entire table is restorable.
     fn from(&self) -> Option<Timestamp> {
         let begins: Option<Vec<Timestamp>> = self.begins.iter().copied().collect();
         begins?.into_iter().max()

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 use tempfile::TempDir;
 
-/// Sorts behind every character of names.
+/// Sorts after every character in object names.
 const LAST: char = '~';
 
 /// Where an archive is, and whose.
@@ -43,18 +43,18 @@ pub type RetryingStore = Patient<Store, LocalRuntime>;
 
 /// An archive that can be read.
 pub struct Archive {
-    /// The store with it. Calls that fail are tried again.
+    /// The object store, with retries.
     pub store: RetryingStore,
     /// Where the store is.
     pub section: StoreSection,
-    /// Whose it is.
+    /// The owning cluster.
     pub cluster: ClusterId,
-    /// For what does not fit into memory while content is rebuilt.
+    /// Spill space for rebuilds.
     pub scratch: Store,
     _directory: TempDir,
 }
 
-/// What a configuration file says of an archive. Nodes and routers have more keys there.
+/// The archive settings of a node or router configuration; other keys are ignored.
 #[derive(Deserialize)]
 struct ConfigFile {
     archive: Option<ArchiveSection>,
@@ -173,7 +173,7 @@ impl Archive {
         Ok(Archive { store, section, cluster, scratch, _directory: directory })
     }
 
-    /// Rebuilds what is wanted; `take` gets the items.
+    /// Rebuilds the requested content and passes its items to `take`.
     ///
     /// # Errors
     /// See [`RebuildError`].

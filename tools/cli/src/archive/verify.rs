@@ -1,4 +1,4 @@
-//! `evenkeel archive verify`: whether everything can be restored that an archive promises.
+//! `evenkeel archive verify`: checks that every backup and recovery point can be restored.
 
 use super::{Archive, ArchiveError, Catalogue, LookArguments, bases_of, shown_moment};
 use crate::output::{Output, print, print_json};
@@ -17,7 +17,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const NS_PER_MS: u64 = 1_000_000;
 const MS_PER_DAY: u64 = 24 * 3600 * 1000;
 
-/// What was looked at, and what is wrong with it.
+/// Verification progress and findings.
 struct Verified<'a> {
     archive: &'a Archive,
     catalogue: Catalogue,
@@ -29,7 +29,7 @@ struct Verified<'a> {
     faults: Vec<String>,
 }
 
-/// Looks at everything.
+/// Verifies the archive.
 ///
 /// # Errors
 /// See [`ArchiveError`]; [`ArchiveError::Faults`] if anything is wrong.
@@ -107,13 +107,13 @@ impl Verified<'_> {
         let logs: Vec<LogName> = group.objects.iter().filter_map(|log| LogName::parse(&log.name)).collect();
         let is_over = logs.iter().any(|log| log.is_end);
         let last = Wanted::all(folder, Until::End);
-        // What was split is looked at on the way to its halves, as far as they need it.
+        // A split parent is verified through its children, as far as they depend on it.
         if !is_over {
             self.check(&last, "latest state").await?;
         }
         let recovery = self.catalogue.recoveries.iter().find(|row| row.table == folder.table);
         if let Some(from) = recovery.and_then(|row| window(row, self.now_ms)) {
-            // What was lost of a partition that was split is missed by its halves.
+            // Data missing from a split parent is detected through its children.
             if !is_over && !gaps.iter().any(|gap| gap.from <= from && from <= gap.to) {
                 self.check_begin(folder, from).await?;
             }
@@ -150,7 +150,7 @@ impl Verified<'_> {
     async fn check_begin(&mut self, folder: Folder, from: Timestamp) -> Result<(), ArchiveError> {
         let wanted = Wanted::all(folder, Until::Time(from));
         match plan(&self.archive.store, &wanted).await {
-            // Nothing was written since, so it is what it was last.
+            // Nothing was written since, so the last state still applies.
             Err(RebuildError::Lacking(Lacking::NotYet { .. })) => Ok(()),
             _ => self.check(&wanted, &format!("state at {}", shown_moment(from))).await,
         }
@@ -175,7 +175,7 @@ impl Verified<'_> {
 
     async fn read(&mut self, folder: Folder, object: &Stored) -> Result<(), ArchiveError> {
         let content = match self.archive.store.get(&object.name).await {
-            // The cluster has deleted it since it was listed: nobody needs it any more.
+            // The cluster garbage-collected it after the listing.
             Err(ObjectError::Absent(_)) => return Ok(()),
             content => content?,
         };
@@ -231,14 +231,14 @@ impl Verified<'_> {
     }
 }
 
-/// From when on a table can be restored to any second.
+/// The start of a table's recovery window.
 fn window(row: &RecoveryRow, now_ms: u64) -> Option<Timestamp> {
     let first_ms = now_ms.saturating_sub(u64::from(row.days) * MS_PER_DAY);
     row.since_ms.map(|since_ms| Timestamp(since_ms.max(first_ms).saturating_mul(NS_PER_MS)))
 }
 
-/// The entries behind a time that are missing between others, unless it is known that they are lost, or no second is lost
-/// with them: not all entries have a time.
+/// Holes in the log after a given time, except recorded gaps and holes that lose no recovery point (not all entries
+/// have a timestamp).
 fn unnamed_holes(
     mut logs: Vec<LogName>,
     bases: &[BaseName],

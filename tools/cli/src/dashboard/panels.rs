@@ -1,4 +1,4 @@
-//! What the dashboard shows: rows of panels, each with its question to Prometheus.
+//! The dashboard's panels and their PromQL queries.
 
 /// Panels under a common name.
 pub struct Row {
@@ -12,11 +12,11 @@ pub struct Row {
 pub struct Panel {
     /// What it shows.
     pub title: &'static str,
-    /// What to make of it.
+    /// How to interpret it.
     pub text: &'static str,
     /// The unit, by Grafana's name for it.
     pub unit: &'static str,
-    /// Questions in Prometheus' language, each with the name of its lines.
+    /// PromQL queries and their legends.
     pub queries: &'static [(&'static str, &'static str)],
 }
 

@@ -1,4 +1,4 @@
-//! Indexes, streams and expiry of tables, as people type and read them.
+//! Parsing and display of table features: indexes, streams and TTL.
 
 use super::{DataError, ask};
 use crate::cluster::ClusterArguments;
@@ -60,7 +60,7 @@ pub fn run(
     })
 }
 
-/// Has items of a table expire by an attribute, or no more; yields its row.
+/// Sets or clears a table's TTL attribute. Returns the table's row.
 ///
 /// # Errors
 /// See [`DataError`].
@@ -69,7 +69,7 @@ pub async fn expire(client: &Client, table: &str, by: Option<&str>) -> Result<Ta
     update(client, table, DutiesChange { expiry: Some(expiry), ..DutiesChange::default() }).await
 }
 
-/// Switches the stream of a table on or off; yields its row.
+/// Enables or disables a table's stream. Returns the table's row.
 ///
 /// # Errors
 /// See [`DataError`].
@@ -88,7 +88,7 @@ fn named_keys(text: &str) -> Result<(String, Vec<KeyAttribute>), String> {
     Ok((name.to_owned(), keys.split(',').map(key_attribute).collect::<Result<_, _>>()?))
 }
 
-/// Reads a global index to be made. It holds all attributes.
+/// Parses a global index definition, which projects all attributes.
 ///
 /// # Errors
 /// What is wrong with it.
@@ -108,7 +108,7 @@ pub fn index(text: &str) -> Result<GlobalIndex, String> {
     })
 }
 
-/// Reads a local index to be made. It holds all attributes.
+/// Parses a local index definition, which projects all attributes.
 ///
 /// # Errors
 /// What is wrong with it.
@@ -120,7 +120,7 @@ pub fn local_index(text: &str) -> Result<LocalIndex, String> {
     }
 }
 
-/// Reads what records of a stream hold, or that there shall be none.
+/// Parses a stream view type, or a request to disable the stream.
 ///
 /// # Errors
 /// It is neither.
@@ -136,7 +136,7 @@ pub fn stream_change(text: &str) -> Result<StreamChange, String> {
     }
 }
 
-/// What a table does that is made with these indexes.
+/// The features of a new table with these indexes.
 pub fn duties(global: &[GlobalIndex], local: &[LocalIndex]) -> Duties {
     let numbered = (1..).zip(local).map(|(id, index)| LocalIndex { id, ..index.clone() });
     Duties { global: global.to_vec(), local: numbered.collect(), ..Duties::default() }
@@ -157,7 +157,7 @@ fn keys<'a>(keys: impl Iterator<Item = &'a KeyAttribute>) -> String {
     keys.join(", ")
 }
 
-/// What an index holds besides its keys, for a person.
+/// Describes an index's projection.
 fn holds(projection: &Projection) -> String {
     match projection {
         Projection::All => "all attributes".to_owned(),
@@ -166,7 +166,7 @@ fn holds(projection: &Projection) -> String {
     }
 }
 
-/// What a table does besides keeping its items, for a person: each thing and what there is to say of it.
+/// A table's features as name and description pairs.
 pub fn described(duties: &Duties) -> Vec<[String; 2]> {
     let global = duties.global.iter().map(|index| {
         let keys = keys(index.key.partition.iter().chain(&index.key.sort));
@@ -183,7 +183,7 @@ pub fn described(duties: &Duties) -> Vec<[String; 2]> {
     global.chain(local).chain(stream).chain(expiry).collect()
 }
 
-/// The same for a program, as parts of an object.
+/// A table's features as JSON fields.
 pub fn as_json(duties: &Duties) -> [(&'static str, Value); 4] {
     let key = |key: &KeyAttribute| json!({ "name": key.name, "type": key.key_type.name() });
     let global = duties.global.iter().map(|index| {

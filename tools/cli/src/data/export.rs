@@ -1,7 +1,6 @@
-//! `evenkeel export`: all items of a table as lines of DynamoDB's JSON, as its own exports have them.
+//! `evenkeel export`: writes a table as DynamoDB JSON lines, like DynamoDB's own exports.
 //!
-//! A file appears under its name when it is whole. Pages are read one after the other, so memory is bounded whatever
-//! the size of the table.
+//! The file is renamed into place when complete. Pages are read sequentially, so memory is bounded for any table size.
 
 mod folder;
 
@@ -25,7 +24,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How long the cluster may give no page before the export is given up; an election takes less.
+/// Retry timeout per page; longer than an election.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 const BUFFER_BYTES: usize = 64 << 10;
@@ -185,7 +184,7 @@ impl Export {
     }
 }
 
-/// The next page, asked for again while the cluster elects leaders or is busy.
+/// Reads the next page, retrying during elections and overload.
 async fn read_page(client: &Client, table: &TableRow, rest: &RangeRequest) -> Result<ItemPage, DataError> {
     let began = Instant::now();
     loop {
@@ -197,11 +196,11 @@ async fn read_page(client: &Client, table: &TableRow, rest: &RangeRequest) -> Re
     }
 }
 
-/// A file that takes its name when it is whole.
+/// A file that is renamed into place when complete.
 struct NewFile {
     writer: Option<Writer>,
     path: PathBuf,
-    /// Where it is written meanwhile; the same path for what is no regular file, such as a pipe.
+    /// The temporary path; the final one for special files such as pipes.
     partial: PathBuf,
 }
 
@@ -239,7 +238,7 @@ impl NewFile {
         written.map_err(|source| DataError::File { path: self.partial.clone(), source })
     }
 
-    /// Makes the file durable and gives it its name.
+    /// Syncs and renames the file.
     fn finish(mut self) -> Result<(), DataError> {
         let finished = match self.writer.take() {
             Some(writer) => self.settle(writer),

@@ -1,4 +1,4 @@
-//! `evenkeel table hot`: which partitions and keys of a table take the most, and what is done about it.
+//! `evenkeel table hot`: a table's hottest partitions and keys, and their mitigation.
 
 use super::DataError;
 use super::shown;
@@ -11,27 +11,26 @@ use evenkeel_model::units::Usage;
 use evenkeel_model::{Attributes, KeySchema, KeyValue, Units, encode_item};
 use serde_json::{Value, json};
 
-/// Most keys that a person is shown.
+/// Maximum keys in text output.
 const KEYS_MAX: usize = 10;
-/// A partition is limited by its writes and a part of its reads: DynamoDB's takes three times as many of these.
+/// Weight of reads against the partition limit: DynamoDB allows three times as many reads as writes.
 const READS_PER_WRITE: f64 = 3.0;
-/// The part of its limit from which on a table may be throttled. Figures are averages, and rise and fall a little.
+/// Utilization from which a table may be throttled. Below 1, because the rates are fluctuating averages.
 const REACHED: f64 = 0.8;
 
-/// What a partition takes, as it is limited by it; nothing if nobody says.
+/// A partition's weighted load; 0 if unreported.
 fn load(partition: &PartitionHeat) -> f64 {
     let used = partition.heat.as_ref().map(|heat| heat.used).unwrap_or_default();
     used.writes.as_f64() + used.reads.as_f64() / READS_PER_WRITE
 }
 
-/// The partitions that take the most first.
+/// Sorts partitions by descending load.
 pub fn by_load(mut partitions: Vec<PartitionHeat>) -> Vec<PartitionHeat> {
     partitions.sort_by(|one, other| load(other).total_cmp(&load(one)));
     partitions
 }
 
-/// For a person: a line for each partition, then one for each key that takes much, and for each limit of the table that
-/// is reached.
+/// Text output: one line per partition, hot key and reached table limit.
 pub fn text(partitions: &[PartitionHeat], table: &TableRow) -> String {
     let row = |partition: &PartitionHeat| {
         let (number, from) = (partition.partition.to_string(), bound(&partition.lower));
@@ -56,7 +55,7 @@ pub fn text(partitions: &[PartitionHeat], table: &TableRow) -> String {
     }
 }
 
-/// Which limits of the whole table are reached. Its partitions do not hear of what is throttled because of them.
+/// The table-level limits that are reached. Partitions never see requests throttled by these.
 fn limits(partitions: &[PartitionHeat], table: &TableRow) -> String {
     let set = match table.throughput {
         Some(units) => Rates { read_units: Some(units.read_units), write_units: Some(units.write_units) },
@@ -77,14 +76,14 @@ fn limits(partitions: &[PartitionHeat], table: &TableRow) -> String {
     ways.into_iter().filter_map(line).collect()
 }
 
-/// The keys that take the most of the whole table.
+/// The table's hottest keys.
 fn keys(partitions: &[PartitionHeat]) -> Vec<[String; 3]> {
     let mut keys: Vec<_> = partitions.iter().flat_map(keys_of).collect();
     keys.sort_by(|one, other| other.0.total_cmp(&one.0));
     keys.into_iter().take(KEYS_MAX).map(|(_, row)| row).collect()
 }
 
-/// What each key of a partition takes, and how that is shown.
+/// The load and display row of each hot key in a partition.
 fn keys_of(partition: &PartitionHeat) -> Vec<(f64, [String; 3])> {
     let Ok(heat) = &partition.heat else { return Vec::new() };
     let row = |key: &HotKey| {
@@ -114,7 +113,7 @@ fn remedy(heat: &Heat) -> String {
     text.to_owned()
 }
 
-/// The values of an encoded key or of its beginning, as they are typed; nothing if it tells none.
+/// Formats the values of an encoded key or prefix; `None` if it contains none.
 fn values(key: &[u8]) -> Option<String> {
     let (partition, sort) = decode_beginning(key)?;
     let text = |value: KeyValue| shown::cell(Some(&value.to_attribute()));
@@ -134,7 +133,7 @@ fn bound(lower: &[u8]) -> String {
     if lower.is_empty() { "-".to_owned() } else { values(lower).unwrap_or_else(|| Hex(lower).to_string()) }
 }
 
-/// For a program.
+/// JSON output.
 ///
 /// # Errors
 /// A key cannot be read.
@@ -162,7 +161,7 @@ pub fn as_json(partitions: &[PartitionHeat], schema: &KeySchema) -> Result<Value
     Ok(Value::Array(partitions.iter().map(row).collect::<Result<_, _>>()?))
 }
 
-/// The key as items have it. What is not whole lacks the end of its last value, or a value.
+/// The key as item attributes. A truncated key lacks all or part of its last value.
 fn key_as_json(key: &HotKey, schema: &KeySchema) -> Result<Value, DataError> {
     let (partition, sort) = decode_beginning(&key.key).unzip();
     let names = [Some(&schema.partition), schema.sort.as_ref()].into_iter().flatten();
@@ -244,7 +243,7 @@ mod tests {
     #[test]
     fn programs_get_keys_as_items_have_them() {
         let whole = key("Evenkeel", 7);
-        // Of the second one the number is missing.
+        // The second key lacks its number.
         let keys = vec![hot(&whole, true, 500), hot(&whole[..20], false, 250)];
         let table = table("ship:S", Some("leg:N"));
         let told = as_json(&partitions(vec![(5, Remedy::Split, keys)]), &table.schema).unwrap();

@@ -1,4 +1,4 @@
-//! Keys as people type them: values only, because the table knows the names and types.
+//! Command-line keys: values only, since the schema supplies names and types.
 
 use super::DataError;
 use clap::Args;
@@ -51,7 +51,7 @@ impl ItemKey {
     }
 }
 
-/// A value of a key attribute, as it stands in items.
+/// Parses a key value as an item attribute.
 fn attribute(of: &KeyAttribute, text: &str) -> Result<AttributeValue, DataError> {
     let (name, key_type) = (of.name.clone(), of.key_type.name());
     cells::value(text, of.key_type.into()).map_err(|reason| DataError::Key { name, key_type, reason })

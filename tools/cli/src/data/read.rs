@@ -1,4 +1,4 @@
-//! `evenkeel get`, `query` and `scan`: items, as they are now.
+//! `evenkeel get`, `query` and `scan`: strongly consistent reads.
 
 use super::keys::{ItemKey, value};
 use super::shown::{Shower, described, json};
@@ -131,7 +131,7 @@ pub fn query(arguments: &QueryArguments) -> Result<(), DataError> {
     })
 }
 
-/// Shows page after page, until there are no more, or enough were shown, or nobody looks any longer.
+/// Prints pages until the end, the limit, or a closed stdout.
 async fn show(
     table: &TableRow,
     output: Output,

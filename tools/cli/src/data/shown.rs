@@ -1,5 +1,4 @@
-//! Items as they are shown: for a person in columns, with plain values; for a program in DynamoDB's JSON, which loses
-//! nothing.
+//! Item output: a table of plain values, or lossless DynamoDB JSON.
 
 use super::DataError;
 use crate::output::{Output, columns, lines, print_part};
@@ -10,7 +9,7 @@ use evenkeel_model::{Attribute, AttributeValue, Attributes, ItemView, KeySchema,
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Longer values are cut where items stand in lines.
+/// Longer values are truncated in table cells.
 const CELL_CHARACTERS_MAX: usize = 48;
 
 /// Writes a stored item in DynamoDB's JSON.
@@ -32,7 +31,7 @@ pub fn json(stored: &[u8]) -> Result<String, DataError> {
     Ok(String::from_utf8(out).expect("JSON is UTF-8"))
 }
 
-/// One item for a person: a line for each attribute.
+/// Formats an item with one line per attribute.
 pub fn described(item: &Attributes, schema: &KeySchema) -> String {
     let names = names(std::slice::from_ref(item), schema);
     let row = |name: &&str| {
@@ -51,7 +50,7 @@ fn names<'a>(items: &'a [Attributes], schema: &'a KeySchema) -> Vec<&'a str> {
     keys.into_iter().chain(others).collect()
 }
 
-/// A value for a person: text as it is, everything else as JSON would have it without types.
+/// Formats a value: strings verbatim, everything else as untyped JSON.
 fn text(value: &AttributeValue) -> String {
     match value {
         AttributeValue::S(text) => text.clone(),
@@ -85,7 +84,7 @@ fn on_one_line(text: &str) -> String {
     text.replace('\n', "\\n").replace('\t', "\\t")
 }
 
-/// A value for a person on one line, cut if it is long.
+/// Formats a value on one line, truncated if long.
 pub fn cell(value: Option<&AttributeValue>) -> String {
     let text = value.map(text).unwrap_or_default();
     match text.char_indices().nth(CELL_CHARACTERS_MAX) {
@@ -103,12 +102,12 @@ pub struct Shower<'a> {
 }
 
 impl<'a> Shower<'a> {
-    /// Nothing is shown yet.
+    /// Creates a printer.
     pub fn new(output: Output, schema: &'a KeySchema) -> Shower<'a> {
         Shower { output, schema, any: false }
     }
 
-    /// Shows some more items; yields whether anybody still looks.
+    /// Prints more items. Returns false if stdout is closed.
     ///
     /// # Errors
     /// They cannot be printed.
@@ -118,14 +117,14 @@ impl<'a> Shower<'a> {
         }
         let text = match self.output {
             Output::Json => self.as_json(items)?,
-            // Each page is measured for itself, so that the first one need not wait for the last.
+            // Columns are sized per page, so that output can stream.
             Output::Table => format!("{}{}", if self.any { "\n" } else { "" }, self.table(items)),
         };
         self.any = true;
         Ok(print_part(&text)?)
     }
 
-    /// Ends what was shown.
+    /// Finishes the output.
     ///
     /// # Errors
     /// It cannot be printed.

@@ -1,4 +1,4 @@
-//! `evenkeel table`: makes, lists, describes, changes and deletes tables, and shows which of their keys take the most.
+//! `evenkeel table`: creates, lists, describes, updates and deletes tables, and shows their hot keys.
 
 use super::duties::{self, IndexCommand};
 use super::{DataError, ask, hot};

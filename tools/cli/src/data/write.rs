@@ -1,4 +1,4 @@
-//! `evenkeel put` and `delete`: one item at a time. Programs are shown what stood there before, and can put it back.
+//! `evenkeel put` and `delete`. JSON output has the old item, so that scripts can restore it.
 
 use super::keys::ItemKey;
 use super::shown::json;
@@ -68,7 +68,7 @@ pub fn delete(arguments: &DeleteArguments) -> Result<(), DataError> {
     })
 }
 
-/// Tells whether there was an item before; `words` are for a person, first if there was none.
+/// Prints the previous item's status. `words` are the text messages for absent and present.
 fn print_old(output: Output, old: Option<&StoredItem>, words: [&str; 2]) -> Result<(), DataError> {
     let text = match (output, old) {
         (Output::Table, old) => format!("{}\n", words[usize::from(old.is_some())]),

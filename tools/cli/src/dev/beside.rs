@@ -1,4 +1,4 @@
-//! What runs beside the cluster of `evenkeel dev`, if somebody wants it: the console, and a canary.
+//! The optional console and canary of `evenkeel dev`.
 
 use clap::Args;
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
@@ -10,7 +10,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
-/// Requests that the canary sends in a second.
+/// The canary's requests per second.
 const CANARY_PER_SECOND: u32 = 1;
 
 /// What is wanted.
@@ -24,28 +24,28 @@ pub struct BesideArguments {
     canary: bool,
 }
 
-/// What runs.
+/// The running optional services.
 #[derive(Default)]
 pub struct Beside {
     console: Option<(WebServer, Client)>,
     canary: Option<CanaryHandle>,
 }
 
-/// Why something does not run.
+/// Why an optional service did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum BesideError {
     /// The client configuration just written cannot be used.
     #[error(transparent)]
     Config(#[from] ClientFileError),
-    /// The cluster does not answer the console.
+    /// The console cannot reach the cluster.
     #[error("console: {0}")]
     Cluster(#[from] evenkeel_client::Error),
-    /// The console's port cannot be had.
+    /// The console's port cannot be bound.
     #[error("--console-port {port}: {source}")]
     Listen {
         /// The port.
         port: u16,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
     /// The canary did not start.
@@ -54,7 +54,7 @@ pub enum BesideError {
 }
 
 impl Beside {
-    /// Starts what is wanted beside a cluster that answers.
+    /// Starts the requested services for a running cluster.
     ///
     /// # Errors
     /// See [`BesideError`]. What had been started is stopped again.
@@ -83,7 +83,7 @@ impl Beside {
         self.console.as_ref().map(|(server, _)| server.address())
     }
 
-    /// Stops all of it in order.
+    /// Stops the services gracefully.
     pub async fn stop(self) {
         if let Some((server, client)) = self.console {
             drop(server);

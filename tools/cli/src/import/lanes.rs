@@ -1,4 +1,4 @@
-//! The way from records to acknowledged writes: one reading thread, many lanes, one stream of events.
+//! The import pipeline: one reader thread, many write lanes, one event stream.
 
 use evenkeel_client::{Client, Error, Lanes};
 use evenkeel_model::catalogue::TableRow;
@@ -13,28 +13,28 @@ use tokio::sync::mpsc;
 
 const EVENTS_MAX: usize = 1024;
 
-/// What happened to a record, or to everything.
+/// An event about one record or the entire import.
 #[derive(Debug)]
 pub enum Event {
-    /// What the record says is durable.
+    /// The write is durable.
     Acknowledged {
         /// Where it came from.
         origin: Origin,
-        /// The item's size by DynamoDB's rules; nothing if it was deleted.
+        /// The item's size by DynamoDB's rules; `None` for a deletion.
         item_bytes: Option<u64>,
     },
-    /// The record is no item of the table; nothing of it was written.
+    /// The record is invalid and was not written.
     Bad {
         /// Where it came from.
         origin: Origin,
-        /// Why, for a person.
+        /// The error message.
         reason: String,
     },
     /// Something that the user should know about a source.
     Warning(String),
-    /// The reader has reached the end of input, after so many records.
+    /// End of input, with the number of records read.
     EndOfInput(u64),
-    /// No more is read, or no more is written.
+    /// Reading or writing was aborted.
     Stopped(Stop),
 }
 
@@ -44,23 +44,23 @@ pub enum Stop {
     /// A source cannot be read further.
     #[error(transparent)]
     Read(#[from] ReadFault),
-    /// The cluster does not take an item.
+    /// A write failed.
     #[error("{0}")]
     Put(#[from] Error),
     /// The reader or a lane has died.
     #[error(transparent)]
     Worker(#[from] WorkerDied),
-    /// A list of lines that was asked for cannot be written.
+    /// A requested line list cannot be written.
     #[error("cannot write the list of {what} lines: {source}")]
     List {
         /// Which lines.
         what: &'static str,
-        /// What the system says.
+        /// The OS error.
         source: io::Error,
     },
 }
 
-/// A record on its way: where it came from, and the size of its item.
+/// An in-flight record's origin and item size.
 type Sent = (Origin, Option<u64>);
 
 impl From<(Sent, Result<(), Error>)> for Event {

@@ -1,4 +1,4 @@
-//! What is told while and after importing.
+//! Progress and summary output of an import.
 
 use super::ImportError;
 use super::lanes::{Event, Stop};
@@ -24,7 +24,7 @@ impl List {
     /// Creates the file.
     ///
     /// # Errors
-    /// What the system says.
+    /// Any OS error.
     pub fn create(what: &'static str, path: &Path) -> Result<List, ImportError> {
         let failed = |source| ImportError::System { action: format!("create {}", path.display()), source };
         Ok(List { what, file: BufWriter::new(File::create(path).map_err(failed)?) })
@@ -35,7 +35,7 @@ impl List {
     }
 }
 
-/// Counts what happens, and tells it.
+/// Counts and reports import events.
 pub struct Report {
     names: Vec<String>,
     /// Drawn only on a terminal.
@@ -54,7 +54,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Begins to count; the lists are written as far as they are asked for.
+    /// Creates a report that writes the given lists.
     pub fn new(sources: &[Source], acknowledged: Option<List>, bad_lines: Option<List>) -> Report {
         Report {
             names: sources.iter().map(Source::name).collect(),
@@ -71,7 +71,7 @@ impl Report {
         }
     }
 
-    /// Counts an event; yields what stops the import at once.
+    /// Records an event. Returns the cause if the import must abort immediately.
     pub fn take(&mut self, event: Event) -> Option<Stop> {
         match event {
             Event::Acknowledged { origin, item_bytes } => {
@@ -151,7 +151,7 @@ impl Report {
     }
 }
 
-/// Over the bytes to read where they are known, else a spinner; drawn only on a terminal.
+/// A byte progress bar if the total is known, else a spinner. Drawn only on a terminal.
 fn progress_bar(sources: &[Source]) -> ProgressBar {
     let total: Option<u64> = sources.iter().map(Source::bytes).sum();
     let (bar, template) = match total {

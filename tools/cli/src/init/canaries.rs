@@ -16,7 +16,7 @@ fn path(directory: &Path, machine: &Machine) -> PathBuf {
     directory.join(&machine.host).join(CANARY_FILE)
 }
 
-/// Writes the file of the canary on a machine with a router. One that is there may have been changed, so it stays.
+/// Writes a router machine's canary configuration. An existing one is kept, since it may have been edited.
 pub fn write_file(
     directory: &Path,
     cluster: &Cluster,
@@ -38,7 +38,7 @@ pub fn missing<'a>(directory: &Path, cluster: &'a Cluster) -> Vec<&'a str> {
     cluster.machines.iter().filter(is_missing).map(|machine| machine.host.as_str()).collect()
 }
 
-/// The list of machines, as it was.
+/// The existing machine list.
 pub struct List {
     path: PathBuf,
     former: Option<(String, Vec<Listed>)>,
@@ -46,7 +46,7 @@ pub struct List {
 
 impl List {
     /// # Errors
-    /// There is one, and it cannot be used.
+    /// If the file exists but is invalid.
     pub fn read(directory: &Path) -> Result<List, InitError> {
         let path = directory.join(LIST_FILE);
         let former = match path.exists() {
@@ -59,7 +59,7 @@ impl List {
         Ok(List { path, former })
     }
 
-    /// Writes it with these machines as they are now. Whatever else its owner has changed stays.
+    /// Updates these machines' entries, preserving other edits.
     ///
     /// # Errors
     /// It cannot be written.

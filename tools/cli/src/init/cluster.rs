@@ -1,4 +1,4 @@
-//! What a cluster is made of, and what that means for the file of each process. It touches no files.
+//! A cluster's topology, and the configuration it implies for each process. Does no I/O.
 
 use evenkeel_process::config::in_url;
 use serde::{Deserialize, Serialize};
@@ -12,17 +12,17 @@ const NODE_PORT: u16 = 7101;
 const METADATA_PORT: u16 = 7100;
 /// Port of the API.
 const HTTP_PORT: u16 = 8000;
-/// Where operators look, on the machine itself.
+/// Admin endpoints, on loopback.
 const NODE_ADMIN: &str = "127.0.0.1:9101";
 const ROUTER_ADMIN: &str = "127.0.0.1:9102";
 const METADATA_ADMIN: &str = "127.0.0.1:9103";
 const CANARY_ADMIN: &str = "127.0.0.1:9104";
-/// Where the package's canary keeps what it could not tell.
+/// The packaged canary's spool file.
 const CANARY_UNTOLD: &str = "/var/lib/evenkeel-canary/untold";
-/// Nodes that hold the catalogue, if there are as many zones.
+/// Initial members of the catalogue, given enough zones.
 const FOUNDERS: usize = 3;
 
-/// A cluster on machines of its own.
+/// The topology of a multi-machine cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Cluster {
@@ -73,12 +73,12 @@ impl Machine {
         self.has_router || self.has_metadata || self.node.is_some()
     }
 
-    /// Whether it gets all files of its directory. One that only gets a metadata server may have changed the others.
+    /// Whether all its files are deployed. A machine that only gains a metadata server may have edited the others.
     pub fn gets_all_files(&self) -> bool {
         self.node.is_some() || self.has_router
     }
 
-    /// Its processes besides a canary: the names of their services, and where operators look.
+    /// Service names and admin addresses of its processes, excluding the canary.
     fn processes(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let all = [
             (self.node.is_some(), ("evenkeel-node", NODE_ADMIN)),
@@ -99,14 +99,14 @@ impl Machine {
         }
     }
 
-    /// All addresses of the machine. Those of IPv6 count only if others reach it under one: some machines have none.
+    /// The wildcard listen address. IPv6 only if the host is an IPv6 address, since some machines lack it.
     fn everywhere(&self, port: u16) -> String {
         let any = if self.host.contains(':') { "[::]" } else { "0.0.0.0" };
         format!("{any}:{port}")
     }
 }
 
-/// Why machines do not fit together.
+/// A topology error.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterFault {
     /// It would have two nodes.
@@ -129,7 +129,7 @@ pub enum ClusterFault {
         /// The machine.
         host: String,
     },
-    /// Several machines would take the place of one, or none.
+    /// A replacement needs exactly one machine.
     #[error("exactly one machine can replace node {node}; add the others separately")]
     Successors {
         /// The lost node.
@@ -197,7 +197,7 @@ impl Cluster {
         }
     }
 
-    /// Forgets a node that never comes back.
+    /// Removes a permanently lost node.
     ///
     /// # Errors
     /// [`ClusterFault::NoNode`].
@@ -224,7 +224,7 @@ impl Cluster {
         self.machines.iter().any(|machine| machine.has_router && machine.node.is_some())
     }
 
-    /// The machines with what they have more than before.
+    /// The machines with the roles added since `before`.
     pub fn since(&self, before: &Cluster) -> Vec<Machine> {
         let more = |machine: &Machine| {
             let known = before.machines.iter().find(|known| known.host == machine.host);
@@ -252,8 +252,8 @@ impl Cluster {
         founders
     }
 
-    /// What the file of a node says; `joins` is nothing while the cluster is being formed, and otherwise tells which lost
-    /// node this one replaces, if any.
+    /// A node's configuration. `joins` is `None` at bootstrap; otherwise it holds the lost node that this one replaces,
+    /// if any.
     pub fn node_file(&self, node: Node, joins: Option<Option<u32>>) -> Value {
         let mut file = json!({
             "node": { "id": node.id, "data": self.data },
@@ -276,7 +276,7 @@ impl Cluster {
         file
     }
 
-    /// The nodes as files name them.
+    /// The node entries for configuration files.
     fn entries(&self) -> Vec<Value> {
         let entry = |(machine, node): (&Machine, Node)| {
             let Machine { host, zone, .. } = machine;
@@ -285,13 +285,13 @@ impl Cluster {
         self.nodes().map(entry).collect()
     }
 
-    /// Where metadata servers of their own listen.
+    /// Addresses of the dedicated metadata servers.
     pub fn metadata_servers(&self) -> Vec<String> {
         let machines = self.machines.iter().filter(|machine| machine.has_metadata);
         machines.map(|machine| format!("{}:{METADATA_PORT}", in_url(&machine.host))).collect()
     }
 
-    /// What the file of a metadata server says.
+    /// A metadata server's configuration.
     pub fn metadata_file(&self, machine: &Machine) -> Value {
         json!({
             "metadata": { "listen": machine.everywhere(METADATA_PORT) },
@@ -301,7 +301,7 @@ impl Cluster {
         })
     }
 
-    /// What the file of a router says.
+    /// A router's configuration.
     pub fn router_file(&self, machine: &Machine) -> Value {
         json!({
             "http": {
@@ -318,7 +318,7 @@ impl Cluster {
     /// URLs of the API: a name of all routers, or else each of them.
     pub fn endpoints(&self) -> Vec<String> {
         let url = |host: &String| format!("https://{}:{HTTP_PORT}", in_url(host));
-        // Certificates may carry a pattern, which is no name to call.
+        // A wildcard is valid in a certificate, but not as an endpoint.
         match self.http_names.iter().find(|name| !name.contains('*')) {
             Some(name) => vec![url(name)],
             None => {
@@ -328,7 +328,7 @@ impl Cluster {
         }
     }
 
-    /// What the file of the canary beside a router says.
+    /// The configuration of a router machine's canary.
     pub fn canary_file(&self, machine: &Machine) -> Value {
         let router = self.router_file(machine);
         json!({
@@ -341,7 +341,7 @@ impl Cluster {
         })
     }
 
-    /// What the file of the operator's commands says.
+    /// The operator's client configuration.
     pub fn client_file(&self) -> Value {
         json!({
             "seeds": self.seeds(),

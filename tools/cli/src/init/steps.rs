@@ -1,5 +1,4 @@
-//! What to do with the files of a cluster, as a list of commands that can be pasted into a shell. Everything else in it
-//! is a comment.
+//! Deployment steps as a commented script that can be pasted into a shell.
 
 use super::OPERATOR;
 use super::cluster::{Cluster, Machine};
@@ -11,7 +10,7 @@ use std::path::Path;
 /// Where the units of the package look for their files.
 const ON_MACHINE: &str = "/etc/evenkeel";
 
-/// The list as far as it is written.
+/// The script being built.
 #[derive(Default)]
 struct List {
     text: String,
@@ -31,7 +30,7 @@ impl List {
     }
 }
 
-/// The list for machines that have been added, which are all of them if the cluster is new.
+/// The script for the added machines, which in a new cluster is all of them.
 pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool) -> String {
     let at = quoted(&directory.display().to_string());
     let mut list = List::default();
@@ -50,7 +49,7 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
     if !with_node.is_empty() {
         start_nodes(&mut list, &with_node, &cluster.data);
     }
-    // A machine that comes back with another disk may have lost its other servers too. One that runs goes on.
+    // A machine with a new disk may have lost its other servers too. Running ones are unaffected.
     let with_metadata: Vec<&Machine> =
         added.iter().filter(|machine| cluster.has_metadata(&machine.host)).collect();
     if !with_metadata.is_empty() {
@@ -90,7 +89,7 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
     list.text
 }
 
-/// The list for canaries that a cluster of an earlier version gets.
+/// The script that adds canaries to a cluster from an earlier version.
 pub fn canaries(hosts: &[&str], directory: &Path) -> String {
     let (at, mut list) = (quoted(&directory.display().to_string()), List::default());
     if hosts.is_empty() {
@@ -109,14 +108,14 @@ fn start_canaries(list: &mut List, hosts: &[&str]) {
     hosts.iter().for_each(|host| list.say(&start(host, "canary")));
 }
 
-/// Brings a machine files that only root and the services may read.
+/// Copies files to a machine, readable only by root and the services.
 fn bring(list: &mut List, files: &str, host: &str) {
     list.say(&format!("scp {files} root@{}:{ON_MACHINE}/", in_url(host)));
     let own = format!("chown root:evenkeel {ON_MACHINE}/* && chmod 640 {ON_MACHINE}/*");
     list.say(&format!("ssh -n root@{host} '{own}'"));
 }
 
-/// Brings machines their files, and looks whether they will do.
+/// Copies each machine's files and runs the preflight checks.
 fn prepare(list: &mut List, added: &[Machine], at: &str) {
     list.step("Install Evenkeel on these machines and copy their files");
     for machine in added {
@@ -151,8 +150,8 @@ fn tell_nodes(list: &mut List, cluster: &Cluster, at: &str) {
     }
 }
 
-/// All at once, because the nodes of a new cluster wait for each other. The second time, one that does not start ends the
-/// script, and with it the reason is shown.
+/// Starts all nodes together, because those of a new cluster wait for each other. A second pass aborts the script,
+/// showing the reason, if a node fails to start.
 fn start_nodes(list: &mut List, hosts: &[&str], data: &str) {
     list.step(&format!("Start the nodes; {data} must be empty. They wait for each other"));
     hosts.iter().for_each(|host| list.say(&format!("{} &", start(host, "node"))));
@@ -161,7 +160,7 @@ fn start_nodes(list: &mut List, hosts: &[&str], data: &str) {
     hosts.iter().for_each(|host| list.say(&format!("ssh -n root@{host} systemctl start evenkeel-node")));
 }
 
-/// Comments: who uses the cluster, and by which names, is for its operators to say.
+/// Printed as comments, because users and names are the operator's choice.
 fn tell_of_applications(list: &mut List, cluster: &Cluster, at: &str) {
     list.say("\n# Applications need the access key of a user, and these settings:");
     list.say(&format!("#   evenkeel user create app --cluster {at}/{OPERATOR}"));

@@ -1,6 +1,6 @@
-//! The files of a shard, opened for reading only: what is written through this is lost.
+//! Read-only access to a shard's files; writes are discarded.
 //!
-//! Reads block, one after another; an offline look has nothing else to do.
+//! Reads are blocking, which suffices offline.
 
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
 use std::fs::File;
@@ -44,7 +44,7 @@ impl ReadOnlyDisk {
             let entry = entry?;
             let name = entry.file_name();
             let number = name.to_str().and_then(|name| name.strip_prefix("segment-")?.strip_suffix(".log"));
-            // What is being made has another name.
+            // Files still being created have other names.
             let Some(number) = number.and_then(|number| number.parse().ok()) else { continue };
             found.push((FileId::Segment(number), entry.metadata()?.len()));
         }
@@ -52,7 +52,7 @@ impl ReadOnlyDisk {
     }
 }
 
-/// A page file that is being made longer may end anywhere.
+/// A page file that was being extended may end mid-block.
 fn whole_blocks(bytes: u64) -> u64 {
     bytes - bytes % BLOCK_BYTES as u64
 }
@@ -123,7 +123,7 @@ impl Runtime for LocalRuntime {
     }
 
     fn random(&self) -> u64 {
-        // A look draws only the name of a run, and begins none. And nobody else tries again what this program does.
+        // Inspection draws only a run id, which it never uses, and a single process needs no retry jitter.
         0
     }
 }

@@ -1,4 +1,4 @@
-//! `evenkeel partition scrub --reference`: whether partitions hold what the archive gives.
+//! `evenkeel partition scrub --reference`: compares partitions with the archive.
 
 use super::scrub::{Range, Scrubbed, listed, named};
 use super::table_name;
@@ -9,19 +9,19 @@ use std::time::{Duration, Instant};
 
 /// Polling interval while a comparison is under way.
 const LOOKED_AT: Duration = Duration::from_millis(200);
-/// How long a partition may go without a leader that answers before its comparison is given up; an election takes less.
+/// How long a comparison waits for a reachable leader; longer than an election.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A comparison that is under way, whoever leads the partition.
+/// A running comparison, tracked across leader changes.
 struct Followed {
-    /// Which one of its leader's comparisons it is; nothing if one is to be begun.
+    /// The leader's number for this comparison; `None` if one must be started.
     number: Option<u64>,
-    /// When a leader has answered last.
+    /// Time of the last response from a leader.
     heard: Instant,
 }
 
 impl Followed {
-    /// Takes an answer in; yields the end of the comparison if this is it. Another leader begins anew.
+    /// Handles a response and returns the result once complete. A new leader restarts the comparison.
     fn hear(&mut self, said: Result<ReferenceCompared, Error>, now: Instant) -> Option<ReferenceCompared> {
         match said {
             Ok(compared) => {
@@ -39,14 +39,14 @@ impl Followed {
     }
 }
 
-/// A comparison that has not come to its end.
+/// The result of an incomplete comparison.
 pub fn failed(reason: String) -> ReferenceCompared {
     ReferenceCompared { failure: Some(reason), ..ReferenceCompared::default() }
 }
 
 /// Why there is nothing to compare with, if no node keeps an archive.
 pub async fn missing(client: &Client) -> Option<String> {
-    // If nobody says which nodes there are, the comparisons will tell.
+    // If this fails, the comparisons will report the problem.
     let cores = client.archive_states().await.ok()?;
     if cores.iter().any(|core| core.state.as_ref().is_ok_and(|state| state.is_on)) {
         return None;
@@ -55,7 +55,7 @@ pub async fn missing(client: &Client) -> Option<String> {
     Some(said.unwrap_or_else(|| "archiving has not been enabled yet".to_owned()))
 }
 
-/// Has the leader of a partition compare its copy with the archive, and waits until that is over.
+/// Has the leader compare its replica with the archive, and waits for the result.
 pub async fn compare(
     client: &Client,
     partition: PartitionId,
@@ -105,7 +105,7 @@ pub fn text(found: &[Scrubbed]) -> String {
     text
 }
 
-/// The same for a program.
+/// The result as JSON.
 pub fn as_json(compared: &ReferenceCompared) -> Value {
     json!({
         "slot": compared.slot.0,

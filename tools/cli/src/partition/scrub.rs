@@ -1,4 +1,4 @@
-//! `evenkeel partition scrub`: whether all replicas hold the same, now.
+//! `evenkeel partition scrub`: checks on demand that all replicas match.
 
 use super::{PartitionError, present, reference, table_name};
 use crate::output::{Output, columns, print, print_json};
@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 /// A range of encoded keys: its lower bound, and its upper one if it has one.
 pub type Range = (Vec<u8>, Option<Vec<u8>>);
 
-/// A partition, and how what it holds was compared.
+/// A partition's scrub results.
 pub struct Scrubbed {
     pub partition: PartitionDescription,
-    /// Its copies with each other.
+    /// The comparison between replicas.
     pub copies: ReplicaComparison,
-    /// Its leader's copy with the archive, if that was wanted.
+    /// The comparison of the leader with the archive, if requested.
     pub reference: Option<ReferenceCompared>,
 }
 
@@ -100,7 +100,7 @@ fn stage(id: PartitionId, now: &ReplicaComparison) -> String {
     }
 }
 
-/// How many replicas hold items. Those that keep the recent log only are not compared.
+/// The number of full replicas. Log replicas are not compared.
 fn copies(partition: &PartitionDescription) -> usize {
     partition.replicas.iter().filter(|replica| replica.kind == MemberKind::Storage).count()
 }
@@ -119,7 +119,7 @@ fn verdict(replicas: usize, compared: &ReplicaComparison) -> String {
     }
 }
 
-/// Ranges of encoded keys, for a person.
+/// Formats key ranges as text.
 pub fn named(ranges: &[Range]) -> String {
     let name = |(lower, upper): &Range| {
         let upper = upper.as_deref().map_or("the end".to_owned(), |upper| Hex(upper).to_string());
@@ -129,7 +129,7 @@ pub fn named(ranges: &[Range]) -> String {
     ranges.iter().map(name).collect::<Vec<_>>().join("; ")
 }
 
-/// Ranges of encoded keys, for a program.
+/// Formats key ranges as JSON.
 pub fn listed(ranges: &[Range]) -> Vec<Value> {
     let list = |(lower, upper): &Range| {
         let upper = upper.as_deref().map(|upper| Hex(upper).to_string());

@@ -1,10 +1,10 @@
-//! What a partition knows of its table, for a person and for a program.
+//! A partition's view of its table's settings, as text and JSON.
 
 use evenkeel_client::Error;
 use evenkeel_model::catalogue::{PartitionSettings, Rates, Throughput};
 use serde_json::{Value, json};
 
-/// What the partition's leader says, or why nobody says anything.
+/// The leader's response, or the error.
 pub type Known = Result<PartitionSettings, Error>;
 
 /// One line of text.
@@ -28,7 +28,7 @@ pub fn as_text(known: &Known) -> String {
     format!("table settings: {units} (version {})", settings.version)
 }
 
-/// The same with DynamoDB's names of the billing modes.
+/// JSON, with DynamoDB's billing mode names.
 pub fn as_json(known: &Known) -> Value {
     let PartitionSettings { version, throughput, on_demand_max } = match known {
         Err(error) => return json!({ "unknown": error.to_string() }),

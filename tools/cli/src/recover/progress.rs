@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
-/// How far one table is.
+/// One table's progress.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct TableProgress {
     /// Identifies the state that is copied.

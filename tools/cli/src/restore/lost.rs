@@ -1,7 +1,7 @@
-//! `evenkeel restore cluster`: brings the users and tables of a lost cluster back, into a new one.
+//! `evenkeel restore cluster`: restores a lost cluster's users and tables into a new one.
 //!
-//! The new cluster makes the tables by itself, whoever waits for them. So an attempt that is interrupted leaves tables
-//! that have their items, or will have them, and nothing else. The next one finds them by the table that they come from.
+//! The new cluster restores tables asynchronously, so an interrupted run leaves tables that get their items but not
+//! their remaining features. The next run finds them by their source table.
 
 use super::point::{RestorePoint, check_resolved, gap_at};
 use super::target::{Target, TargetArguments};
@@ -44,25 +44,25 @@ pub struct ClusterRestore {
     pub(super) cluster: ClusterArguments,
 }
 
-/// A table of the lost cluster that is not as it was.
+/// A table that is not fully restored yet.
 struct Due<'a> {
     table: &'a TableRow,
-    /// An earlier attempt has made it.
+    /// Whether an earlier run created it.
     is_begun: bool,
 }
 
-/// A partition of the lost cluster, and where its items are; nothing if the archive does not have it yet.
+/// A lost partition and its source; `None` if it was not archived yet.
 type Found = (PartitionRow, Option<Source>);
 
-/// What a table has lost that acts on its items.
+/// Table features to enable once the items are restored.
 struct Rest {
     duties: Option<DutiesChange>,
-    /// For how many days it could be restored.
+    /// The recovery window in days.
     days: Option<u16>,
 }
 
 impl Rest {
-    /// What a table lacks of what it had, if anything.
+    /// The features that a restored table still lacks, if any.
     async fn of(
         client: &Client,
         catalogue: &Catalogue,
@@ -71,7 +71,7 @@ impl Rest {
     ) -> Result<Option<Rest>, Error> {
         let recovery = catalogue.recoveries.iter().find(|row| row.table == then.id);
         if recovery.is_some() && client.recovery(&now.name, None).await?.days.is_some() {
-            // It comes last. What is missing all the same, somebody has switched off since.
+            // Point-in-time recovery is enabled last, so anything still missing was disabled deliberately.
             return Ok(None);
         }
         let (duties, days) = (lacks(&now.duties, &then.duties), recovery.map(|row| row.days));
@@ -90,8 +90,7 @@ impl Rest {
     }
 }
 
-/// What a table lacks of the stream and the expiry that it had, if anything. They come together: who has one of them has
-/// had both.
+/// The stream and TTL settings still to restore, if any. They are applied together, so either one shows that both were.
 pub fn lacks(now: &Duties, then: &Duties) -> Option<DutiesChange> {
     if now.stream.is_some() || now.expiry.is_some() {
         return None;
@@ -108,9 +107,9 @@ pub fn lacks(now: &Duties, then: &Duties) -> Option<DutiesChange> {
 /// What is restored.
 struct Snapshot {
     catalogue: Catalogue,
-    /// Nothing: each partition as far as its archive goes.
+    /// `None` restores each partition to the end of its archive.
     time: Option<Timestamp>,
-    /// Nothing if consistency is not checked.
+    /// `None` if consistency is not checked.
     point: Option<RestorePoint>,
     /// Tables that were deleted after `time`. The restore point says nothing of them.
     deleted: BTreeSet<TableId>,
@@ -227,8 +226,7 @@ impl ClusterRestore {
         if failed.is_empty() { Ok(()) } else { Err(RestoreError::Unfinished(failed.len())) }
     }
 
-    /// The tables of the lost cluster that are to be made, and those that an earlier attempt has made and not brought to an
-    /// end. Indexes come with their tables.
+    /// The tables to create, and those that an earlier run left unfinished. Indexes are restored with their tables.
     async fn tables_due<'a>(
         &self,
         client: &Client,
@@ -268,7 +266,7 @@ impl ClusterRestore {
         is_begun: bool,
     ) -> Result<(), RestoreError> {
         let parts = if is_begun { Vec::new() } else { self.make(client, stores, snapshot, table).await? };
-        // What acts on items may do so when all of them are there.
+        // Enable features that act on items only after all items are restored.
         let now = until_active(client, &table.name).await?;
         if snapshot.time.is_some() && has_grown(stores.0, &parts, snapshot).await? {
             tell(format_args!(
@@ -283,7 +281,7 @@ impl ClusterRestore {
         given.map_err(RestoreError::Bare)
     }
 
-    /// Has a table made with its items; returns where they come from.
+    /// Starts restoring a table and returns its sources.
     async fn make(
         &self,
         client: &Client,
@@ -408,7 +406,7 @@ async fn has_grown(archive: &Archive, parts: &[Part], snapshot: &Snapshot) -> Re
     Ok(false)
 }
 
-/// How far a partition of a lost cluster can be rebuilt for a time. If no entry is later, all are from before.
+/// The point to which a lost partition is rebuilt for a time: its end, if no entry is later.
 async fn as_of(
     archive: &Archive,
     table: TableId,
@@ -426,7 +424,7 @@ async fn as_of(
     plan(&archive.store, &Wanted::all(folder, Until::End)).await.map(|_| Until::End)
 }
 
-/// Where the items of a partition are; nothing if it was made so late that the archive does not have it.
+/// A partition's source; `None` if it was created too late to be archived.
 pub(super) async fn source_of(
     archive: &Archive,
     table: &TableRow,
@@ -437,7 +435,7 @@ pub(super) async fn source_of(
     let mut until = as_of(archive, table.id, partition, at).await;
     if matches!(until, Err(RebuildError::Lacking(_))) && has_nothing(archive, table.id, row.id).await? {
         if let Some(whole) = row.parent {
-            // It was split so late that what the whole held is the newest that was sent.
+            // The split was so recent that the parent has the newest archived state.
             partition = whole;
             until = as_of(archive, table.id, whole, at).await;
         } else if is_new(archive, table, row).await? {
@@ -451,7 +449,7 @@ pub(super) async fn source_of(
     Ok(Some(Source { cluster: archive.cluster, table: table.id, partition, time }))
 }
 
-/// Whether the archive knows of a partition at most what it was split from.
+/// Whether the archive has at most the partition's parent link.
 async fn has_nothing(
     archive: &Archive,
     table: TableId,
@@ -462,12 +460,12 @@ async fn has_nothing(
     Ok(listed.objects.iter().all(|object| parent_in(&object.name).is_some()))
 }
 
-/// Whether a partition of which the archive has nothing began empty, moments before its cluster was lost.
+/// Whether an unarchived partition was created empty just before the cluster was lost.
 async fn is_new(archive: &Archive, table: &TableRow, row: &PartitionRow) -> Result<bool, RebuildError> {
     if row.generation == Generation::WITH_CONTENT {
         return Ok(false);
     }
-    // If the archive is younger than the table, it may lack it because nobody has written to it since.
+    // A table older than the archive may be absent just because it has had no writes since.
     let catalogue =
         Folder { cluster: archive.cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
     let before = Timestamp(table.created_ms.saturating_sub(1).saturating_mul(NS_PER_MS));
@@ -477,15 +475,15 @@ async fn is_new(archive: &Archive, table: &TableRow, row: &PartitionRow) -> Resu
     }
 }
 
-/// Whether partitions in the order of their keys have all keys, and each once.
+/// Whether these sorted partitions cover the key space exactly once.
 fn are_all_keys(found: &[Found]) -> bool {
     let ends = found.iter().map(|(row, _)| row.upper.as_deref());
     let begins = found.iter().skip(1).map(|(row, _)| Some(&row.lower[..])).chain([None]);
     found.first().is_some_and(|(first, _)| first.lower.is_empty()) && ends.eq(begins)
 }
 
-/// What a table is made of; nothing if it was empty. What has no source of its own comes from that of another partition,
-/// which never had any of its keys.
+/// A table's restore parts; none if it was empty. A partition without a source borrows another's, which has none of its
+/// keys.
 fn parts_of(found: Vec<Found>) -> Vec<Part> {
     let Some(other) = found.iter().find_map(|(_, source)| *source) else { return Vec::new() };
     let part = |(PartitionRow { lower, upper, .. }, source): Found| {

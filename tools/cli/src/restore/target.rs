@@ -31,7 +31,7 @@ pub struct TargetArguments {
 /// The target cluster's store.
 pub struct Target<'a> {
     source: &'a Archive,
-    /// Nothing if it is the source's store.
+    /// `None` if it is the source's store.
     other_store: Option<RetryingStore>,
     cluster: Option<ClusterId>,
 }

@@ -1,13 +1,12 @@
-//! What the cluster is told of a rollout, so that `evenkeel availability` shows what it cost; and whether something else
-//! goes on that it must not meet.
+//! Records rollouts as cluster events for `evenkeel availability`, and checks for conflicting operations.
 
 use crate::output::tell;
 use evenkeel_client::{Client, Error, EventKind, EventRow, now_s};
 
-/// Tells that a rollout begins.
+/// Records the start of a rollout. A resumed rollout closes the interrupted one's event.
 ///
 /// # Errors
-/// Something else goes on, or nobody can be told. One that was interrupted ends here if this one continues it.
+/// If another operation is in progress or the event cannot be written.
 pub async fn begin(client: &Client, text: &str, is_continued: bool) -> Result<EventRow, String> {
     let told = |error: Error| format!("cannot record the rollout in the cluster: {error}");
     let now_s = now_s();
@@ -26,7 +25,7 @@ pub async fn begin(client: &Client, text: &str, is_continued: bool) -> Result<Ev
     Ok(event)
 }
 
-/// Tells that it has ended, whichever way.
+/// Records the end of a rollout, whatever its outcome.
 pub async fn end(client: &Client, event: &EventRow) {
     let ended = EventRow::new(event.kind, event.from_s, Some(now_s()), &event.text);
     if let Err(error) = client.tell_event(&ended).await {

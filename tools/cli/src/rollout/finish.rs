@@ -1,4 +1,4 @@
-//! `evenkeel rollout --finish`: all nodes write their logs in the latest version, and the way back ends.
+//! `evenkeel rollout --finish`: switches all nodes to the latest WAL format, which rules out a rollback.
 
 use super::RolloutError;
 use crate::output::announce;
@@ -34,7 +34,7 @@ async fn finish(client: &Client) -> Result<(), RolloutError> {
     }
 }
 
-/// Fails unless all nodes say that they run the same program: another one may be unable to read what they write.
+/// Fails unless all nodes report the same build, since another might not read the new format.
 fn common_program(nodes: &[NodeVersions]) -> Result<(), String> {
     let mut programs = BTreeSet::new();
     for NodeVersions { node, versions } in nodes {
@@ -55,7 +55,7 @@ fn common_program(nodes: &[NodeVersions]) -> Result<(), String> {
     }
 }
 
-/// The cores that go on as before, and why.
+/// The cores that were not upgraded, with reasons.
 fn left(adoptions: &[Adoption]) -> Option<String> {
     let fault = |adoption: &Adoption| {
         let reason = adoption.result.as_ref().err()?;

@@ -1,5 +1,4 @@
-//! Whether applications would notice a rollout: by what its own canary has felt, by what the routers have counted, and by
-//! how the cluster is.
+//! Rollout health checks, based on the canary, router metrics and cluster state.
 
 use evenkeel_canary::{Noticed, Samples};
 use evenkeel_client::health::{Problems, ReplicaCondition};
@@ -7,16 +6,16 @@ use evenkeel_client::{ClusterState, NodeState};
 use evenkeel_model::NodeLife;
 use std::net::IpAddr;
 
-/// Of so many requests of applications one may be lost.
+/// One in this many application requests may be lost.
 const REQUESTS_A_LOST_ONE: f64 = 1000.0;
 /// Attempts of the canary that may fail at a router that is ready. The first may have begun before.
 const FAILED_MAX: u64 = 1;
-/// Requests of applications that failed and came from nobody who sends them again.
+/// Failed application requests that the client will not retry.
 const LOST: &str = "evenkeel_router_requests_lost_total";
 /// All requests of applications.
 const ALL: &str = "evenkeel_router_table_requests_total";
 
-/// What a router has counted since it started.
+/// A router's counters since startup.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Counted {
     lost: f64,
@@ -24,13 +23,13 @@ pub struct Counted {
 }
 
 impl Counted {
-    /// Nothing for a router of a version that does not count this.
+    /// Returns `None` for a router version without these metrics.
     pub fn of(metrics: &str) -> Option<Counted> {
         let samples = Samples::parse(metrics);
         samples.has(LOST).then(|| Counted { lost: samples.sum(LOST, &[]), all: samples.sum(ALL, &[]) })
     }
 
-    /// What has come since then. A router that was restarted has begun at 0.
+    /// The increase since `before`. A restart resets the counters.
     fn since(self, before: Counted) -> Counted {
         match self.all < before.all || self.lost < before.lost {
             true => self,
@@ -39,10 +38,10 @@ impl Counted {
     }
 }
 
-/// Whether applications have felt a router, by its counts before and now.
+/// Checks a router's error rate between two samples.
 ///
 /// # Errors
-/// How they have.
+/// A description of the impact.
 pub fn of_router(before: Option<Counted>, now: Option<Counted>) -> Result<(), String> {
     let Some(now) = now else { return Ok(()) };
     let Counted { lost, all } = now.since(before.unwrap_or(Counted { lost: 0.0, all: 0.0 }));
@@ -52,10 +51,10 @@ pub fn of_router(before: Option<Counted>, now: Option<Counted>) -> Result<(), St
     }
 }
 
-/// Whether an application like the canary would have noticed something.
+/// Checks the canary's results.
 ///
 /// # Errors
-/// What it would have noticed.
+/// A description of the impact.
 pub fn of_canary(noticed: &Noticed) -> Result<(), String> {
     let Noticed { asked, lost, wrong, last_fault, .. } = noticed;
     let why = last_fault.as_ref().map_or(String::new(), |fault| format!("; last error: {fault}"));
@@ -67,10 +66,10 @@ pub fn of_canary(noticed: &Noticed) -> Result<(), String> {
     }
 }
 
-/// Whether a router with these addresses answers, though it says that it is ready.
+/// Checks that a router that reports ready actually serves requests.
 ///
 /// # Errors
-/// How often it did not.
+/// The number of failed attempts.
 pub fn of_ready_router(noticed: &Noticed, addresses: &[IpAddr]) -> Result<(), String> {
     let there = noticed.failed_at.iter().filter(|(router, _)| addresses.contains(&router.ip()));
     match there.map(|(_, failed)| failed).sum::<u64>() {
@@ -82,14 +81,14 @@ pub fn of_ready_router(noticed: &Noticed, addresses: &[IpAddr]) -> Result<(), St
     }
 }
 
-/// Whether all nodes are up and all partitions have their copies.
+/// Checks that all nodes are up and all partitions fully replicated.
 ///
 /// # Errors
 /// What is missing.
 pub fn of_cluster(state: &ClusterState) -> Result<(), String> {
     let is_well = |node: &NodeState| match node.life {
         NodeLife::Up | NodeLife::Gone => true,
-        // It can be switched off, and nobody minds.
+        // A drained node may be off.
         NodeLife::Draining => node.copies == 0,
         _ => false,
     };

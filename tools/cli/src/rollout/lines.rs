@@ -1,10 +1,10 @@
-//! The commands of a rollout, as somebody can paste them into a shell.
+//! A rollout's commands, for pasting into a shell.
 
 use super::Packages;
 use super::steps::{Package, Seen, Step, Steps};
 use evenkeel_machines::{Deed, Fleet, FleetError, Machine};
 
-/// Those that bring one machine a version.
+/// The commands that install a version on one machine.
 pub fn of_one(
     fleet: &Fleet,
     machine: &Machine,
@@ -22,7 +22,7 @@ pub fn of_one(
     Ok(lines)
 }
 
-/// Those of a rollout in which nothing goes wrong.
+/// The commands of a successful rollout.
 pub fn of_all(fleet: &Fleet, mut steps: Steps, packages: &Packages) -> Result<String, FleetError> {
     let mut lines = String::new();
     loop {

@@ -1,4 +1,4 @@
-//! What a rollout does next, by what came of the step before. It touches no machine and no clock.
+//! The rollout state machine, without I/O or clocks.
 
 use evenkeel_machines::Machine;
 use std::collections::VecDeque;
@@ -10,58 +10,58 @@ pub const MACHINE_WATCHED: Duration = Duration::from_secs(10);
 /// Which version a machine gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Package {
-    /// The next one.
+    /// The new version.
     Next,
-    /// The one that ran before.
+    /// The previous version.
     Former,
 }
 
-/// What came of a step.
+/// A step's outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen {
-    /// All is as it should be.
+    /// The step succeeded.
     Well,
     /// The step failed, or applications would notice.
     Ill(String),
-    /// The same as well, but somebody wants to stop here.
+    /// The step succeeded, but the operator interrupted the rollout.
     Interrupted,
 }
 
-/// What comes next.
+/// The next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// These machines of one zone get a version, side by side.
+    /// Install a version on these machines of one zone, concurrently.
     Replace(Vec<Machine>, Package),
-    /// The cluster is watched for so long.
+    /// Monitor the cluster for this duration.
     Watch(Duration),
     /// All machines have the next version.
     Done,
-    /// Somebody has stopped it. It can go on from this machine.
+    /// Interrupted; can resume from this machine.
     Stopped(String),
-    /// All machines that were touched have the former version again, for this reason.
+    /// Rolled back for this reason.
     Beaten(String),
-    /// They should have it, but these have not.
+    /// The rollback failed on these machines.
     Stuck(String, Vec<Machine>),
 }
 
-/// A rollout, as far as it has come.
+/// A rollout's progress.
 pub struct Steps {
     ahead: VecDeque<Step>,
-    /// The machines that have the next version, or have begun to get it.
+    /// Machines that are upgraded or being upgraded.
     begun: Vec<Machine>,
     /// The machines of the step under way.
     under_way: Vec<Machine>,
     at_once: usize,
-    /// Why everything goes back, if it does, in one line.
+    /// The one-line reason, if rolling back.
     reason: Option<String>,
 }
 
 impl Steps {
-    /// Goes zone by zone, with so many machines at once, and watches the cluster for so long after each zone. Machines
-    /// before `from` have the next version already. Yields nothing if there is no such machine.
+    /// Plans a zone-by-zone rollout of `at_once` machines at a time, monitoring for `watch` after each zone. Machines
+    /// before `from` are already upgraded. Returns `None` if `from` is unknown.
     pub fn new(machines: &[Machine], from: Option<&str>, at_once: usize, watch: Duration) -> Option<Steps> {
         let mut machines = machines.to_vec();
-        // Those of a zone stay in their order.
+        // The stable sort keeps the order within a zone.
         machines.sort_by(|one, other| one.zone.cmp(&other.zone));
         let first = match from {
             Some(host) => machines.iter().position(|machine| machine.host == host)?,
@@ -80,7 +80,7 @@ impl Steps {
         Some(Steps { ahead, begun: machines, under_way: Vec::new(), at_once, reason: None })
     }
 
-    /// The next step, after the one before has ended like this. The first one comes after [`Seen::Well`].
+    /// Returns the next step, given the last one's outcome. Pass [`Seen::Well`] for the first.
     pub fn next(&mut self, seen: Seen) -> Step {
         match (seen, self.reason.take()) {
             (Seen::Well, reason) => self.reason = reason,
@@ -112,8 +112,8 @@ impl Steps {
         step.unwrap_or_else(|| self.reason.take().map_or(Step::Done, Step::Beaten))
     }
 
-    /// From now on all machines that were touched get the former version, the last one first. Of the reason, which is told
-    /// when that begins, the first line is enough at the end.
+    /// Starts rolling back all touched machines in reverse order. The full reason is printed at that point, so only its
+    /// first line is kept.
     fn turn_back(&mut self, reason: &str) {
         let touched: Vec<Machine> = self.begun.iter().rev().cloned().collect();
         let zones = touched.chunk_by(|one, other| one.zone == other.zone);

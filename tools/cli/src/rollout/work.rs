@@ -1,4 +1,4 @@
-//! A rollout at work: what it does on machines, what it waits for, and what it looks at meanwhile.
+//! Rollout execution: remote commands, waits and health checks.
 
 use super::judge::{self, Counted};
 use super::steps::{Package, Seen, Step, Steps};
@@ -16,23 +16,23 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// How long a command may take that only looks.
+/// Timeout of read-only commands.
 const LOOKED_WITHIN: Duration = Duration::from_secs(60);
-/// How long a package may be on its way, and be installed.
+/// Timeout for uploading and installing a package.
 const INSTALLED_WITHIN: Duration = Duration::from_secs(600);
 /// How long the canary may take to get its key and its first answers.
 const CANARY_WITHIN: Duration = Duration::from_secs(60);
 /// How long the cluster is watched before anything is touched.
 const WATCHED_BEFORE: Duration = Duration::from_secs(10);
-/// Pause between two looks.
+/// Poll interval.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The cluster is whole if so many looks in a row say so: nodes report once a second.
+/// Consecutive healthy polls required, since nodes report once per second.
 const WHOLE_LOOKS: u32 = 3;
 /// Why a small cluster has no rollouts.
 const ONE_COPY: &str = "partitions have only one replica, so each restart causes downtime; add nodes in other zones, or \
      install the package by hand";
 
-/// What a rollout works with, and what it remembers.
+/// A rollout's context and state.
 pub struct Work {
     fleet: Fleet,
     packages: Packages,
@@ -42,13 +42,13 @@ pub struct Work {
     interrupted: watch::Sender<bool>,
     /// The machines that have been touched, the last ones at the end.
     touched: Vec<Machine>,
-    /// When the last ones were begun, and what the routers of all machines had counted before.
+    /// When the last batch started, and all routers' counters before it.
     since: Instant,
     counted: HashMap<String, Option<Counted>>,
 }
 
 impl Work {
-    /// Nothing is touched yet.
+    /// Creates the initial state.
     pub fn new(
         fleet: Fleet,
         packages: Packages,
@@ -61,16 +61,16 @@ impl Work {
         Work { fleet, packages, patience, client, canary, interrupted, touched, since, counted }
     }
 
-    /// Stops the canary, and says goodbye to the cluster.
+    /// Stops the canary and closes the client.
     pub async fn end(self) {
         self.canary.stop();
         self.client.close().await;
     }
 
-    /// Takes all steps, if the cluster is well enough for the first one.
+    /// Runs the preflight checks, then all steps.
     ///
     /// # Errors
-    /// It did not begin, was stopped, or went back.
+    /// If the rollout is rejected, interrupted or rolled back.
     pub async fn carry_out(&mut self, steps: Steps, is_continued: bool) -> Result<(), RolloutError> {
         self.look_before().await.map_err(RolloutError::Refused)?;
         let text = format!("rollout of {}", self.packages.next.file_name().unwrap_or_default().display());
@@ -117,7 +117,7 @@ impl Work {
         }
     }
 
-    /// Whether a rollout may begin. Each reason says what is in its way.
+    /// Runs the preflight checks.
     async fn look_before(&mut self) -> Result<(), String> {
         let state = self.health().await?.state;
         judge::of_cluster(&state).map_err(|reason| format!("{reason}; see `evenkeel status`"))?;
@@ -139,7 +139,7 @@ impl Work {
         Ok(())
     }
 
-    /// Brings machines the next version, and waits until they and the cluster are as before.
+    /// Upgrades machines and waits until they and the cluster are healthy.
     async fn bring(&mut self, machines: Vec<Machine>) -> Result<(), String> {
         self.since = Instant::now();
         self.touched.extend_from_slice(&machines);
@@ -156,8 +156,8 @@ impl Work {
         Ok(())
     }
 
-    /// Brings machines the former version. What the cluster lacks for other reasons is waited for, but not for ever.
-    /// Fails if replicas are still catching up by then: another restart would cost their partitions the quorum.
+    /// Rolls machines back, waiting a bounded time for the cluster to recover. Fails if replicas are still catching up
+    /// by then: another restart would cost their partitions the quorum.
     async fn take_back(&self, machines: &[Machine]) -> Result<(), String> {
         self.install(machines, Package::Former).await?;
         self.restart(machines).await?;
@@ -220,7 +220,7 @@ impl Work {
         Ok(())
     }
 
-    /// Ends as soon as applications would have noticed something since the last machines were begun.
+    /// Completes on any client-visible impact since the last batch started.
     async fn felt(&self) -> String {
         loop {
             sleep(LOOK_EVERY).await;
@@ -231,7 +231,7 @@ impl Work {
         }
     }
 
-    /// Watches the cluster for so long, or until somebody interrupts; then all must be well.
+    /// Monitors for `lasts` or until interrupted, then requires a healthy cluster.
     async fn watch(&mut self, lasts: Duration) -> Result<(), String> {
         let (began, mut interrupted) = (Instant::now(), self.interrupted.subscribe());
         tokio::select! {
@@ -263,7 +263,7 @@ impl Work {
         Ok(())
     }
 
-    /// What the router of each machine has counted.
+    /// Each machine's router counters.
     async fn count(&self) -> Result<HashMap<String, Option<Counted>>, String> {
         let with_router = self.fleet.machines().iter().filter(|machine| machine.has_router());
         let with_router: Vec<Machine> = with_router.cloned().collect();
@@ -271,7 +271,7 @@ impl Work {
         Ok(shown.into_iter().map(|(machine, text)| (machine.host, Counted::of(&text))).collect())
     }
 
-    /// Does something on machines, on all of them at once; yields what each has printed.
+    /// Runs a command on all machines concurrently and returns their output.
     async fn on_all(
         &self,
         machines: &[Machine],
@@ -293,7 +293,7 @@ impl Work {
     }
 }
 
-/// What came of a step. Whoever has interrupted a rollout that fails wants it to go back, and not to stop on the way.
+/// A step's outcome. Failure overrides an interrupt, so that the rollback completes.
 fn seen(done: Result<(), String>, interrupted: &watch::Sender<bool>) -> Seen {
     match done {
         Err(reason) => {
@@ -305,10 +305,10 @@ fn seen(done: Result<(), String>, interrupted: &watch::Sender<bool>) -> Seen {
     }
 }
 
-/// Looks again and again until all is well.
+/// Polls until the check passes.
 ///
 /// # Errors
-/// What was wrong last, if it takes longer.
+/// The last failure, on timeout.
 async fn until(within: Duration, look: impl AsyncFn() -> Result<(), String>) -> Result<(), String> {
     let began = Instant::now();
     loop {
@@ -320,7 +320,7 @@ async fn until(within: Duration, look: impl AsyncFn() -> Result<(), String>) -> 
     }
 }
 
-/// Where a machine can be reached; nothing if nobody here knows, as behind a load balancer.
+/// A machine's addresses; empty if they cannot be resolved here, as behind a load balancer.
 async fn addresses(machine: &Machine) -> Vec<IpAddr> {
     let found = tokio::net::lookup_host((machine.host.as_str(), 0)).await;
     found.map(|found| found.map(|address| address.ip()).collect()).unwrap_or_default()

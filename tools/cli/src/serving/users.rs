@@ -1,4 +1,4 @@
-//! How a server knows the users who may look at its admin endpoint: by a client of its own cluster.
+//! Loads the users of a server's admin endpoint, through a client of its own cluster.
 
 use evenkeel_client::{Client, ClientConfig, ClientTls, TlsFiles};
 use evenkeel_node::config::NodeEntry;
@@ -9,14 +9,14 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Pause after no node has answered, this one included.
+/// Backoff when no node responds, including this one.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The cluster of a server, as its file names it.
+/// A server's cluster connection settings.
 pub struct Cluster {
-    /// 32 hexadecimal digits; nothing if any cluster will do.
+    /// 32 hexadecimal digits; `None` accepts any cluster.
     pub id: Option<String>,
-    /// `host:port` of shards that may be asked.
+    /// Seed shards as `host:port`.
     pub seeds: Vec<String>,
     /// The server's own identity.
     pub tls: TlsSection,
@@ -30,16 +30,16 @@ impl Cluster {
     }
 }
 
-/// Follows the users of a cluster from when a node of it answers. `file` is where the configuration stands.
+/// Tracks the cluster's users once a node is reachable. `file` is the configuration's path.
 pub async fn follow(file: PathBuf, cluster: Cluster, users: Followed) {
     loop {
         match connect(&file, &cluster).await {
             Ok(client) => {
-                // Nobody else sets it.
+                // This is the only writer.
                 let _ = users.set(client);
                 return;
             }
-            // Whatever is wrong with its files, the server says so itself.
+            // The server reports errors in its files itself.
             Err(error) => tracing::debug!("users are not loaded yet: {error}"),
         }
         tokio::time::sleep(PAUSE).await;

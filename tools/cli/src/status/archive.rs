@@ -1,4 +1,4 @@
-//! What `evenkeel status` says of the archive.
+//! The archive section of `evenkeel status`.
 
 use crate::output::{size, span};
 use evenkeel_client::{ArchiveState, ClusterState, CoreArchive};
@@ -41,7 +41,7 @@ pub fn text(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> Strin
     lines.join("\n") + "\n"
 }
 
-/// A line for each reason why the object store does not do its work.
+/// One line per distinct object store error.
 fn failing(kept: &[(Place, &ArchiveState)], now_ms: u64) -> Vec<String> {
     let mut reasons: BTreeMap<&str, (BTreeSet<NodeId>, u64)> = BTreeMap::new();
     for (core, state) in kept {
@@ -63,7 +63,7 @@ fn failing(kept: &[(Place, &ArchiveState)], now_ms: u64) -> Vec<String> {
     reasons.into_iter().map(line).collect()
 }
 
-/// A line for each node that keeps no archive or does not say, unless it is away: that is told already.
+/// One line per node that does not archive or respond, unless it is already reported down.
 fn silent(cores: &[CoreArchive], cluster: &ClusterState) -> Vec<String> {
     let is_away = |id: NodeId| {
         let node = cluster.nodes.iter().find(|node| node.address.id == id);
@@ -74,7 +74,7 @@ fn silent(cores: &[CoreArchive], cluster: &ClusterState) -> Vec<String> {
     reasons.into_iter().map(|(node, reason)| format!("  node {node}: {reason}")).collect()
 }
 
-/// The same for a program.
+/// The archive status as JSON.
 pub fn as_json(cores: &[CoreArchive]) -> Value {
     let core = |CoreArchive { core, state }: &CoreArchive| {
         let state = state.as_ref();

@@ -1,4 +1,4 @@
-//! How a game day ends: everything is undone, becomes whole, and is judged.
+//! The end of a game day: reverts faults, awaits recovery, and checks the history.
 
 use super::Course;
 use crate::gaps::{Gaps, Span};
@@ -14,22 +14,22 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How long everything may take to have three whole copies again.
+/// Timeout for all partitions to have three in-sync replicas.
 const WHOLE_WITHIN: Duration = Duration::from_secs(600);
 /// How long a key may take to be read at the end.
 const READ_WITHIN: Duration = Duration::from_secs(60);
-/// Longest time that an operation of a client takes. One that is still there after it only thinks.
+/// Maximum duration of an operation. A client still running after that is only in its think time.
 const ENDED_WITHIN: Duration = Duration::from_secs(15);
-/// Canaries look every half minute, and tell of an alarm after that.
+/// Canaries evaluate every 30 seconds and report afterwards.
 const ALARMS_TOLD_WITHIN: Duration = Duration::from_secs(90);
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
-/// The client that reads when all is over.
+/// Id of the client for the final reads.
 const LAST_CLIENT: u64 = 1_000_000;
-/// Wrong answers that are shown to a person.
+/// Maximum number of invalid responses shown.
 const SHOWN_MAX: usize = 20;
 
 impl Course<'_> {
-    /// Undoes whatever lasts, the last fault first.
+    /// Reverts all active faults in reverse order.
     pub async fn undo_all(&mut self) {
         self.faults.end_all().await;
         let now = self.clock.now();
@@ -44,7 +44,7 @@ impl Course<'_> {
         }
     }
 
-    /// Waits until everything is whole again, ends the clients, and reads all that they wrote.
+    /// Waits for full replication, stops the clients, and reads back all written keys.
     pub async fn recover(&mut self) {
         let since = self.clock.now();
         let undone =
@@ -77,7 +77,7 @@ impl Course<'_> {
         self.seen.keys = keys.len();
     }
 
-    /// Reads a key until there is an answer.
+    /// Reads a key, with retries.
     async fn read(&self, key: &str) -> Result<(), Outcome> {
         let (since, mut way) = (self.clock.now(), self.natives[0].clone());
         let request = Request::Get { consistency: Consistency::Strong };
@@ -90,19 +90,19 @@ impl Course<'_> {
         }
     }
 
-    /// Judges what clients saw, asks for alarms, and yields everything.
+    /// Checks the history, fetches the alarms, and returns all observations.
     pub async fn end(mut self) -> Seen {
-        // They still ask if nobody has waited for the end.
+        // The clients are still running if recovery was skipped.
         self.record.stop();
         self.clients.iter().for_each(JoinHandle::abort);
         self.looking.iter().for_each(JoinHandle::abort);
         for looking in take(&mut self.looking) {
-            // It was told to end, and lets go of the canary.
+            // Wait for the cancelled task to release the canary.
             let _ = looking.await;
         }
         self.seen.happened = self.happened();
         self.tell(self.began_s, Some(now_s()), None).await;
-        // Once more, since the cluster may not have heard it.
+        // Close the events again, in case the cluster missed it.
         for one in &self.begun {
             self.tell_end(one).await;
         }
@@ -157,7 +157,7 @@ impl Course<'_> {
         Ok(fired)
     }
 
-    /// Takes together what everybody felt, and finds out whether a correct store could have answered so.
+    /// Merges all observations and checks the history for consistency.
     fn judge(&mut self) {
         self.say("checking the client history");
         self.seen.turns = self.watch.turns.take();

@@ -4,21 +4,21 @@ use super::Happened;
 use evenkeel_canary::{Alarm, Over};
 use std::time::Duration;
 
-/// An alarm may fire so long after its fault.
+/// How long after its fault an alarm may fire.
 const FIRES_WITHIN: Duration = Duration::from_secs(300);
-/// Canaries look every half minute, and a condition has to hold for two looks.
+/// Canaries evaluate every 30 seconds, and a condition must hold twice.
 const SEEN_WITHIN: Duration = Duration::from_secs(60);
 
 /// An alarm that fired during a game day.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fired {
-    /// Since when its condition held, since the day began. It is told as soon as that has lasted for long enough.
+    /// When its condition became true, relative to the start. It fires after the hold time.
     pub at: Duration,
     /// Its name, and what it said: `NAME: text`.
     pub text: String,
 }
 
-/// What is to be said of an alarm.
+/// An alarm's classification against the plan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// It fired, and the plan says that it must or may.
@@ -40,7 +40,7 @@ pub struct Judged {
     pub at: Option<Duration>,
     /// The number of its fault, if there is one.
     pub fault: Option<usize>,
-    /// What is to be said of it.
+    /// The classification.
     pub verdict: Verdict,
 }
 
@@ -54,7 +54,7 @@ impl Fired {
     }
 }
 
-/// Compares what has fired with what was planned; `alarms` are all that there are.
+/// Compares fired alarms with the plan. `alarms` lists all known alarms.
 pub fn judge(happened: &[Happened], fired: &[Fired], alarms: &[Alarm]) -> Vec<Judged> {
     let mut all: Vec<Judged> = Vec::new();
     for one in fired {
@@ -63,7 +63,7 @@ pub fn judge(happened: &[Happened], fired: &[Fired], alarms: &[Alarm]) -> Vec<Ju
         };
         let fault = happened.iter().position(is_planned);
         let verdict = if fault.is_some() { Verdict::Planned } else { Verdict::Superfluous };
-        // Several canaries may tell of the same.
+        // Several canaries may report the same alarm.
         let known = all.iter_mut().find(|known| known.name == one.name() && known.fault == fault);
         match known {
             Some(known) => known.at = known.at.min(Some(one.at)),
@@ -84,8 +84,8 @@ pub fn judge(happened: &[Happened], fired: &[Fired], alarms: &[Alarm]) -> Vec<Ju
     all
 }
 
-/// How long its condition has to hold until an alarm fires for certain. What is counted over some minutes is beyond any
-/// limit after half of them, if everything fails.
+/// The fault duration after which an alarm is certain to fire. Under total failure, a windowed value exceeds any
+/// threshold after half its window.
 fn fires_after(alarm: &Alarm) -> Duration {
     let minutes = alarm.value.terms.iter().map(|term| match term.over {
         Over::Now => 0,

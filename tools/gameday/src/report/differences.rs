@@ -1,13 +1,13 @@
-//! Stretches of time in which some felt something and others did not.
+//! Periods in which only some observers saw failures.
 
 use super::Happened;
 use crate::turns::{Observer, TURN, Turns};
 use std::time::Duration;
 
-/// A fault explains what is felt so long after its end.
+/// Failures this long after a fault's end are still attributed to it.
 pub const FELT_AFTER: Duration = Duration::from_secs(60);
 
-/// Such a stretch.
+/// A period in which observers disagree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Difference {
     /// When it began.
@@ -18,7 +18,7 @@ pub struct Difference {
     pub because: Option<usize>,
 }
 
-/// All of them. Those with the same explanation are one if they are a turn apart at most.
+/// Finds all such periods, merging those with the same cause that are at most one bucket apart.
 pub fn differences(turns: &Turns, happened: &[Happened]) -> Vec<Difference> {
     let mut found: Vec<Difference> = Vec::new();
     for at in turns.beginnings() {
@@ -36,20 +36,20 @@ pub fn differences(turns: &Turns, happened: &[Happened]) -> Vec<Difference> {
     found
 }
 
-/// The fault that explains what was felt in the turn that began then. Of several it is the one that began last.
+/// The most recently started fault that explains the bucket starting at `at`.
 fn cause(happened: &[Happened], at: Duration) -> Option<usize> {
     let explains = |one: &Happened| one.from < at + TURN && one.until + FELT_AFTER > at;
     let found = happened.iter().enumerate().filter(|(_, one)| explains(one));
     found.max_by_key(|(_, one)| one.from).map(|(number, _)| number)
 }
 
-/// How many requests of an observer failed from one moment to the other, turns that were begun included.
+/// An observer's failed requests in a period, including partly covered buckets.
 pub fn failed(turns: &Turns, observer: Observer, from: Duration, until: Duration) -> u64 {
     let touched = turns.of(observer).filter(|(at, _)| *at + TURN > from && *at < until);
     touched.map(|(_, share)| share.failed).sum()
 }
 
-/// Who felt a fault first, and how soon after it began.
+/// The first observers to detect a fault, and their delay.
 pub fn noticed_first(turns: &Turns, fault: &Happened) -> Option<(Vec<Observer>, Duration)> {
     let first = |observer: &Observer| {
         let mut felt = turns.of(*observer).filter(|(_, share)| share.failed > 0).map(|(at, _)| at);
@@ -71,7 +71,7 @@ mod tests {
         Duration::from_secs(s)
     }
 
-    /// Four minutes in which an observer lost requests in these turns.
+    /// Four minutes with failures for these observers and buckets.
     fn turns(lost: &[(Observer, u64)]) -> Turns {
         let mut turns = Turns::default();
         for observer in Observer::ALL {

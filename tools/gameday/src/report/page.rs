@@ -2,13 +2,13 @@
 
 use evenkeel_report::html::{document, escape};
 
-/// A part of a report: a sentence and a table.
+/// A report section: a sentence and a table.
 pub struct Part {
-    /// What it is about.
+    /// The heading.
     pub title: &'static str,
-    /// What it says.
+    /// The introductory text.
     pub text: String,
-    /// The heads of the columns.
+    /// Column headers.
     pub head: Vec<&'static str>,
     /// The rows, each with as many cells. Without any there is no table.
     pub rows: Vec<Vec<String>>,
@@ -49,7 +49,7 @@ fn cells<'a>(tag: &str, cells: impl Iterator<Item = &'a str>) -> String {
     format!("<tr>{cells}</tr>\n")
 }
 
-/// The whole report as a page: the verdict, the picture, the parts.
+/// Renders the report as HTML: verdict, plot and sections.
 pub fn whole(title: &str, verdict: &[String], picture: &str, parts: &[Part]) -> String {
     let verdict: String = verdict.iter().map(|line| format!("<p>{}</p>\n", escape(line))).collect();
     let parts: String = parts.iter().map(Part::html).collect();

@@ -1,4 +1,4 @@
-//! deny.toml's rules, shown to fail: a lawful set of dependencies, one change, one violation.
+//! Tests each deny.toml rule: one change to a valid dependency set causes one violation.
 
 use super::*;
 

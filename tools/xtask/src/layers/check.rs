@@ -1,7 +1,7 @@
-//! The judgement: a pure function from a graph and the rules to violations.
+//! A pure function from the graph and rules to violations.
 //!
-//! Levels and folders are checked edge by edge between members; as every edge is looked at, no
-//! path can lead up. What must not be reached at all is checked over the transitive closure.
+//! Levels and folders are checked on every edge between members, so no path can lead up. Forbidden dependencies are
+//! checked on the transitive closure.
 
 use std::collections::BTreeSet;
 

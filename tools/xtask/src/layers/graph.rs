@@ -58,8 +58,8 @@ impl Graph {
         self.members.iter().find(|member| member.key == key)
     }
 
-    /// The keys that `start` reaches over normal edges, and over its own test edges if asked.
-    /// Each comes with the key it was reached from, nearest first, so that a path can be told.
+    /// The keys reachable from `start` over normal edges, and optionally its own test edges. Each maps to its
+    /// predecessor on a shortest path, for error messages.
     pub fn reach(&self, start: &str, tests_too: bool) -> BTreeMap<String, String> {
         let mut reached = BTreeMap::new();
         let mut open = VecDeque::from([start.to_owned()]);
@@ -105,7 +105,7 @@ fn member_list(workspace: &Workspace) -> Result<Vec<String>, Failure> {
     members.ok_or(Failure::Format { path, message })
 }
 
-/// Directories that the root manifest says are no members.
+/// Directories that the root manifest excludes.
 fn excluded(workspace: &Workspace) -> Result<Vec<String>, Failure> {
     let manifest = workspace.manifest()?;
     let excluded = manifest.get("workspace").and_then(|table| table.get("exclude")?.as_array());

@@ -1,4 +1,4 @@
-//! The dependency rules as data. ARCHITECTURE.md says them in words; this is where they are held.
+//! The dependency rules of ARCHITECTURE.md, as data.
 
 /// Everything `check` needs to know besides the graph.
 pub struct Rules {

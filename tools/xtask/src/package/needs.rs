@@ -1,4 +1,4 @@
-//! What a program needs of the system that it runs on, as its file says.
+//! A binary's shared library and glibc requirements.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,7 +13,7 @@ const PRESENT: [&str; 5] =
 /// That of Debian 12.
 const GLIBC_NEWEST: (u32, u32) = (2, 36);
 
-/// Names that the system's linker looks for when the program starts.
+/// What the dynamic linker resolves at startup.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     libraries: BTreeSet<String>,

@@ -1,4 +1,4 @@
-//! The notices of everything that the program is made of. Its licences ask that they go with it.
+//! Third-party licence notices, which must ship with the binary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,10 +11,10 @@ use crate::workspace::Workspace;
 const HEAD: &str = "Evenkeel is under the licence Apache-2.0. The program contains works of others. The notices of all of \
                     them follow.\nThe source of each work NAME VERSION is at https://crates.io/crates/NAME/VERSION\n";
 
-/// How names of files with notices begin, in capitals.
+/// Upper-case prefixes of notice file names.
 const NAMES: [&str; 6] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE", "UNLICENSE"];
 
-/// Files of these kinds are programs, whatever their names.
+/// Source file extensions, which never count as notices.
 const PROGRAMS: [&str; 4] = ["rs", "c", "h", "py"];
 
 /// A crate.
@@ -66,13 +66,13 @@ fn has_notices(path: &Path) -> bool {
     NAMES.iter().any(|beginning| name.starts_with(beginning)) && !is_program
 }
 
-/// Each notice below the works that have it; those without one are named with their licence.
+/// Lists each notice under the crates that share it. Crates without one are listed with their licence.
 fn join(works: &[Work]) -> String {
     let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for work in works {
         work.notices.iter().for_each(|notice| names.entry(notice).or_default().push(&work.name));
     }
-    // As the works stand in the list.
+    // Keep the order of the crate list.
     let place = |name: &str| works.iter().position(|work| work.name == name);
     let mut parts: Vec<(&str, Vec<&str>)> = names.into_iter().collect();
     parts.sort_by_key(|(_, names)| place(names[0]));

@@ -1,5 +1,4 @@
-//! What the leader of a group tells members that the group does not count: whether they may go, have to stay for now,
-//! or come back.
+//! The leader's decision on orphaned replicas: drop, keep for now, or readmit.
 
 use super::{Change, Remembered, Succession, Unfinished};
 use crate::limits::{
@@ -14,11 +13,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 impl<D: Disk, R: Runtime> Succession<D, R> {
-    /// Says what becomes of a member that its group does not count. It may be dropped once this succeeds. If its group
-    /// lacks a copy and this one has one, a new member is made there, which goes on with what this one holds.
+    /// Handles an orphan's poll. On success it may be dropped. If the group lacks a storage replica and the orphan has
+    /// data, a new member is created on its shard and reuses that data.
     ///
     /// # Errors
-    /// See [`Unfinished`]; the member has to stay for now.
+    /// See [`Unfinished`]; the orphan must be kept for now.
     pub fn take_back(self: &Rc<Self>, asked: &TakeBack) -> Result<(), Unfinished> {
         let waits = |reason: &str| Err(Unfinished::UnderWay(reason.to_owned()));
         let (id, generation) = (asked.partition, asked.generation);
@@ -27,7 +26,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             return waits("it is a current or pending member of its group");
         }
         let members = partition.redirect().members;
-        // It may have asked somebody who is away first, and be gone by now.
+        // The request may be stale: the orphan may have tried an unreachable peer first and been dropped since.
         if members.seats().any(|seat| seat.place == asked.at && seat.member > asked.member) {
             return waits("a newer replica has replaced it");
         }
@@ -38,7 +37,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         }
         let made_room = |log: &Seat| log.place == asked.at && asked.kind == MemberKind::Log;
         if let Some(Seat { member: lost, place: to, kind }) = stand_in.filter(made_room) {
-            // It is gone since this member was made, which has found no room. The group needs its third voter again.
+            // The log replica was dropped for this replica, which ran out of space. Restore the third voter.
             return self.change(id, generation, Change::Replace { lost, to, kind });
         }
         if let Some(Seat { member: lost, .. }) = stood_for {
@@ -46,12 +45,12 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
                 return waits("its node has not been stable for long enough");
             }
             if self.remembers(&self.full, id, asked.at) {
-                // It has found room after all.
+                // It has found space after all.
                 self.full.borrow_mut().remove(&id);
             }
             return self.change(id, generation, Change::Replace { lost, to: asked.at, kind: asked.kind });
         }
-        // One without a copy has nothing to give then, and may be in the way of the member that has to come.
+        // An orphan without data is then of no use, and may block the member that must be added.
         let has_copy = asked.kind == MemberKind::Storage;
         if has_copy && members.places.iter().any(|place| self.shard.is_silent(place.node)) {
             return waits("another replica is on an unreachable node");
@@ -59,28 +58,29 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         self.change(id, generation, Change::Settle)
     }
 
-    /// What is being done with the group of a member that asks, if it has to wait for that. `log` is the log replica
-    /// that may be standing in for its copy.
+    /// The stage of the group's current change, if the orphan must wait for it. `log` is the log replica that may be
+    /// substituting for the orphan.
     fn occupied(&self, members: &Membership, asked: &TakeBack, log: Option<Seat>) -> Option<&'static str> {
         let mut under_way = self.under_way.borrow_mut();
         let present = under_way.get(&asked.partition).filter(|present| present.failure.is_none())?;
         let (change, stage, is_made) = (present.change, present.stage, present.made.contains(&asked.member));
         if log.is_some_and(|log| self.comes_first(members, asked, &log, &change)) {
-            // Whoever has ordered the other one repeats that. Then it has its turn, even if this copy is not taken in.
+            // The preempted command is retried by its requester. It then proceeds even if this orphan is not
+            // readmitted.
             under_way.remove(&asked.partition);
             self.remember(&self.overtook, asked.partition, asked.at, OVERTAKES_AGAIN_AFTER);
             return None;
         }
         if is_made && asked.kind != change.kind() {
-            // It was made to copy the content, and the disk has no room for that.
+            // It was created to receive a snapshot, but its disk lacks the space.
             self.remember(&self.full, asked.partition, asked.at, FULL_SHARD_AVOIDED_FOR);
         }
         Some(stage)
     }
 
-    /// Whether a copy that is back comes before the change that is under way: if that one makes a copy for another
-    /// node that is away. Until either is done the group has a single copy, and what is back lacks only what was
-    /// written meanwhile.
+    /// Whether a returning replica preempts the current change. It does if that change rebuilds the replica of another
+    /// unreachable node: the group has a single storage replica until either finishes, and the returning one lacks only
+    /// recent writes.
     fn comes_first(&self, members: &Membership, back: &TakeBack, log: &Seat, present: &Change) -> bool {
         let Change::Replace { lost, kind: MemberKind::Storage, .. } = *present else { return false };
         let is_away = |seat: Seat| {
@@ -93,9 +93,9 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             && !self.remembers(&self.overtook, back.partition, back.at)
     }
 
-    /// Fails if a log replica is to take the place of another one where a copy waits to be taken back. That copy would
-    /// be lost, so it has some seconds to come back early. Its shard is asked, because the copy may not have come to
-    /// ask yet: there can be thousands of them, and new leaders.
+    /// Fails if a log replica would move to a shard where an orphan awaits readmission. The orphan's data would be
+    /// lost, so it gets a few seconds to rejoin early. The shard is queried because the orphan may not have polled yet:
+    /// there can be thousands, and leaders change.
     pub(super) async fn spare_copy(
         &self,
         partition: &Partition<D, R>,
@@ -121,7 +121,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         Err("a former replica on that node is rejoining early".to_owned())
     }
 
-    /// Whether a copy of a group has to come back early at this place.
+    /// Whether the group's orphan on this shard must be readmitted early.
     pub(crate) fn is_returning(&self, id: PartitionId, at: Place) -> bool {
         self.remembers(&self.returning, id, at)
     }
@@ -136,7 +136,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         known.is_some_and(|(place, until_ns)| place == at && self.runtime.now_ns() < until_ns)
     }
 
-    /// Whether a core may have its members back.
+    /// Whether a core's replicas may be readmitted.
     fn may_return(&self, at: Place) -> bool {
         let map = self.nodes.map();
         let node = map.nodes.iter().find(|node| node.address.id == at.node);

@@ -1,5 +1,4 @@
-//! A cluster that does what its plans say. Every step is carried out at once, and what must always hold is checked after
-//! each.
+//! A model cluster that executes plans instantly and checks the invariants after each step.
 
 use crate::placement::*;
 use evenkeel_model::catalogue::PartitionRow;
@@ -7,9 +6,9 @@ use evenkeel_model::{MemberId, MemberKind, NodeId, NodeLife, Place, Seat, TableI
 use evenkeel_wire::message::{ClusterMap, MapNode, NodeAddress};
 use std::collections::BTreeSet;
 
-/// Bytes that each shard has for copies.
+/// Replica capacity of each shard, in bytes.
 pub(super) const SPACE: u64 = 1 << 40;
-/// Plans after which a cluster must have come to rest.
+/// A cluster must converge within this many plans.
 const PLANS_MAX: usize = 2000;
 
 pub(super) const UP: NodeLife = NodeLife::Up;
@@ -19,12 +18,12 @@ pub(super) const DOWN: NodeLife = NodeLife::Down;
 pub(super) struct World {
     pub(super) view: View,
     pub(super) limits: PlacementLimits,
-    /// The greatest number of a member so far.
+    /// The highest member id so far.
     members: u32,
 }
 
 impl World {
-    /// One node for each of these zones, all up for long.
+    /// Creates one stable node per listed zone.
     pub(crate) fn new(zones: &[&str]) -> World {
         let view = View { now_ms: 1 << 40, ..View::default() };
         let mut world = World { view, limits: PlacementLimits::default(), members: 3 };
@@ -48,12 +47,12 @@ impl World {
         id
     }
 
-    /// Each node has so many shards.
+    /// Sets the shard count of every node.
     pub(super) fn set_shards(&mut self, count: usize) {
         self.view.nodes.iter_mut().for_each(|node| node.shards = vec![ShardLoad::default(); count]);
     }
 
-    /// Makes so many partitions of the same size.
+    /// Creates `count` partitions of equal size.
     pub(super) fn found(&mut self, count: usize, bytes: u64) {
         let group = |row: PartitionRow| GroupView {
             id: row.id,
@@ -80,7 +79,7 @@ impl World {
         self.view.now_ms += ms;
     }
 
-    /// Log replicas take the seats of members whose nodes are down.
+    /// Replaces members on down nodes with log replicas.
     pub(crate) fn stand_ins(&mut self) {
         self.elect();
         let node = |node: &NodeView| {
@@ -106,7 +105,7 @@ impl World {
         }
     }
 
-    /// A node is back, and so are its copies for which log replicas stand in.
+    /// Restarts a node and readmits its replicas in place of their log replicas.
     pub(crate) fn take_back(&mut self, id: u32) {
         for group in &mut self.view.groups {
             let Some(former) = group.former.filter(|former| former.node == NodeId(id)) else { continue };
@@ -119,7 +118,7 @@ impl World {
         }
     }
 
-    /// Groups whose leaders are away choose others, if most of their members are there.
+    /// Elects new leaders in groups that have lost theirs but have a majority.
     fn elect(&mut self) {
         let View { nodes, groups, .. } = &mut self.view;
         for group in groups {
@@ -134,7 +133,7 @@ impl World {
         }
     }
 
-    /// Every shard says what it holds.
+    /// Updates every shard's load report.
     fn report(&mut self) {
         let View { nodes, groups, .. } = &mut self.view;
         for node in nodes.iter_mut() {
@@ -200,7 +199,7 @@ impl World {
         assert_eq!(zones.len(), group.seats.len(), "two members in a zone after {step:?}");
     }
 
-    /// Carries out plans until there is nothing to do; yields all steps.
+    /// Executes plans until convergence. Returns all steps.
     pub(crate) fn settle(&mut self) -> Vec<Step> {
         let mut done = Vec::new();
         for _ in 0..PLANS_MAX {
@@ -214,7 +213,7 @@ impl World {
         panic!("plans go on for ever; the last steps: {:?}", &done[done.len() - 10..]);
     }
 
-    /// The copies of all groups.
+    /// The storage replicas of all groups.
     pub(crate) fn copies(&self) -> BTreeSet<(PartitionId, Place)> {
         let copies = |group: &GroupView| {
             let copies = group.seats.iter().filter(|seat| seat.kind == MemberKind::Storage);
@@ -235,7 +234,7 @@ impl World {
         self.view.groups.iter().filter(leads).count()
     }
 
-    /// Every group has a leader, and three copies on nodes that are up.
+    /// Asserts that every group has a leader and three storage replicas on running nodes.
     pub(super) fn assert_whole(&self) {
         for group in &self.view.groups {
             let is_good =

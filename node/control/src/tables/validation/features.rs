@@ -1,5 +1,5 @@
-//! Whether a table can have the indexes and the expiry that are asked for. Routers have said so in DynamoDB's words before;
-//! this keeps native clients from asking for what nobody can carry out.
+//! Validates requested indexes and TTL. Routers have already done so with DynamoDB's messages; this guards against
+//! invalid requests from native clients.
 
 use super::is_name;
 use crate::ControlError;
@@ -12,7 +12,7 @@ use evenkeel_model::limits::{
 use evenkeel_model::{KeyAttribute, KeyType};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checks whether a table with this schema can have these duties.
+/// Checks a table's features against its schema.
 pub(crate) fn check_duties(table: &TableRow) -> Result<(), ControlError> {
     let duties = &table.duties;
     let fault = name_fault(duties)
@@ -45,7 +45,7 @@ fn name_fault(duties: &Duties) -> Option<String> {
     })
 }
 
-/// What is wrong with the keys: a key attribute has one type, and a name that a key can have.
+/// Validates the keys: each key attribute needs a single type and a valid name.
 fn key_fault(table: &TableRow) -> Option<String> {
     let (schema, duties) = (&table.schema, &table.duties);
     if !duties.local.is_empty() && schema.sort.is_none() {
@@ -130,7 +130,7 @@ mod tests {
         }
     }
 
-    /// What is said of a table with a key of `customer` and `at`, or of `customer` alone.
+    /// The error for a table keyed by `customer` and `at`, or by `customer` alone.
     fn fault(has_sort: bool, duties: Duties) -> String {
         let sort = has_sort.then(|| key("at", KeyType::N));
         let schema = KeySchema { partition: key("customer", KeyType::S), sort };

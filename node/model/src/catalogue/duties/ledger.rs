@@ -1,7 +1,7 @@
-//! The ledger of transactions over several partitions: a hidden table with a row for each that is not over.
+//! The ledger of multi-partition transactions: a hidden table with one row per unfinished transaction.
 //!
-//! Its row decides a transaction, and only three writes make it: it is put while there is none, and `state` is set from
-//! [`State::Pending`] to one of the others. It goes when everybody has finished, or after [`KEPT_SECONDS`].
+//! The row decides the transaction. Only three writes apply to it: a put if absent, and a change of `state` from
+//! [`State::Pending`] to either outcome. It is deleted once all participants have finished, or after [`KEPT_SECONDS`].
 
 use crate::catalogue::{Reader, RowError, integer, integer_in, map, text};
 use crate::key::{KeyAttribute, KeySchema, KeyType, KeyValue, encode_key};
@@ -9,34 +9,34 @@ use crate::value::{AttributeValue, Attributes};
 
 /// The attribute that identifies a transaction: 16 bytes, big-endian.
 pub const ID: &str = "id";
-/// The attribute that says what becomes of it.
+/// The attribute with the transaction's state.
 pub const STATE: &str = "state";
-/// The attribute that says when a transaction was committed, in nanoseconds since the Unix epoch. It comes with that state.
+/// The attribute with the commit time, in Unix nanoseconds. It is written with the committed state.
 pub const DECIDED: &str = "decided";
 /// The attribute by which rows expire, in seconds since the Unix epoch.
 pub const GONE_AT: &str = "gone_at";
-/// For how long a row stays if nobody deletes it: longer than a participant is away before others take its place.
+/// TTL of a row. Longer than a participant can be down before it is replaced.
 pub const KEPT_SECONDS: u64 = 24 * 3600;
 
-/// What becomes of a transaction.
+/// The state of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// Nobody has decided it.
+    /// Undecided.
     Pending,
-    /// All of it is written.
+    /// All its writes take effect.
     Committed,
-    /// Nothing of it is written.
+    /// None of its writes takes effect.
     Cancelled,
 }
 
-/// A transaction that is not over.
+/// An unfinished transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LedgerRow {
-    /// Its number, drawn at random.
+    /// Its random id.
     pub id: u128,
-    /// What becomes of it.
+    /// Its state.
     pub state: State,
-    /// Who takes part: for each partition its table and a key there.
+    /// The participants: a table and one key for each partition.
     pub groups: Vec<(String, Vec<u8>)>,
     /// Its time by the coordinator's clock, in nanoseconds since the Unix epoch.
     pub time: u64,
@@ -49,7 +49,7 @@ pub fn decided_in(row: &Attributes) -> u64 {
     row.get(DECIDED).and_then(integer_in).unwrap_or_default()
 }
 
-/// What identifies the rows.
+/// The ledger's key schema.
 pub fn schema() -> KeySchema {
     KeySchema { partition: KeyAttribute { name: ID.to_owned(), key_type: KeyType::B }, sort: None }
 }
@@ -65,7 +65,7 @@ pub fn key_attributes(id: u128) -> Attributes {
 }
 
 impl State {
-    /// What stands in the row.
+    /// The stored value.
     pub fn value(self) -> AttributeValue {
         text(match self {
             State::Pending => "pending",
@@ -76,7 +76,7 @@ impl State {
 }
 
 impl LedgerRow {
-    /// The row as an item.
+    /// Encodes the row as an item.
     pub fn to_attributes(&self) -> Attributes {
         let group = |(table, key): &(String, Vec<u8>)| {
             map([("table", text(table)), ("key", AttributeValue::B(key.clone()))])
@@ -91,7 +91,7 @@ impl LedgerRow {
         own.into_iter().chain([id]).collect()
     }
 
-    /// The row that an item holds.
+    /// Decodes the row from an item.
     ///
     /// # Errors
     /// The first attribute that is absent or malformed.

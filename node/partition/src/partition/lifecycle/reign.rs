@@ -1,4 +1,4 @@
-//! Stretches of time in which a member leads without a break.
+//! Leader terms: periods of uninterrupted leadership.
 
 use evenkeel_model::Slot;
 use std::cell::Cell;
@@ -20,7 +20,7 @@ impl Reign {
         self.number.get()
     }
 
-    /// Takes note of whether the member leads now.
+    /// Records whether the member leads now.
     pub(crate) fn change(&self, leads: bool, applied: Slot) {
         if self.leads.replace(leads) && !leads {
             self.number.set(self.number.get() + 1);

@@ -25,8 +25,7 @@ impl Waiters {
 
     pub(crate) fn await_change(&self, waker: &Waker) {
         let mut watchers = self.watchers.borrow_mut();
-        // A task that does several things at once asks again each time it is polled, and that may be long before a
-        // change.
+        // A multiplexed task registers again on every poll, possibly long before any change.
         if watchers.last().is_none_or(|last| !last.will_wake(waker)) {
             watchers.push(waker.clone());
         }

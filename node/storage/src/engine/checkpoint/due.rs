@@ -1,4 +1,4 @@
-//! Which checkpoints are due, and how the owner of the partitions hears of it.
+//! Decides which checkpoints are due and notifies the partition layer.
 
 use crate::{
     engine::{Engine, logging::can_move},
@@ -10,9 +10,9 @@ use evenkeel_model::PartitionId;
 use std::{future::poll_fn, task::Poll};
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Resolves with the partitions whose checkpoint would relieve memtables, log or reads, the most effective ones
-    /// first. The list is empty if only a flip is due, or if there are partitions to be [cut](Self::cut): these come
-    /// before all others. Resolves with `None` once the engine is closed.
+    /// Resolves with the partitions whose flush would relieve memtables, WAL or reads, most effective first. The list
+    /// is empty if only a commit is due, or if physical splits ([cut](Self::cut)), which take priority, are pending.
+    /// `None` once the engine is closed.
     pub async fn checkpoints_due(&self) -> Option<Vec<PartitionId>> {
         poll_fn(|context| {
             if self.inner.upkeep.is_closed.get() {
@@ -45,7 +45,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
     }
 
-    /// Whether the tables and the log are more than half full.
+    /// Whether the memtables and the WAL are each more than half full.
     fn pressed(&self) -> (bool, bool) {
         let partitions = self.inner.partitions.borrow();
         let log = self.inner.log.borrow();
@@ -114,7 +114,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             .then(|| due.into_iter().map(|(_, id)| id).collect())
     }
 
-    /// Wakes the owner if it waits for [checkpoints to be due](Self::checkpoints_due) and some may be.
+    /// Wakes the task waiting for [checkpoints to be due](Self::checkpoints_due), if any may be.
     pub(in crate::engine) fn wake_upkeep(&self) {
         let mut owner = self.inner.upkeep.owner.borrow_mut();
         if owner.is_none() {
@@ -133,8 +133,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
     }
 
-    /// Ends every wait for [checkpoints to be due](Self::checkpoints_due) and for [damage](Self::damaged). Work under
-    /// way goes on.
+    /// Cancels all waits for [checkpoints to be due](Self::checkpoints_due) and for [damage](Self::damaged). Work in
+    /// progress continues.
     pub fn stop_checkpoints(&self) {
         self.inner.upkeep.is_closed.set(true);
         self.wake_mender();

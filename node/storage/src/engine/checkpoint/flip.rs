@@ -1,4 +1,4 @@
-//! Flips: they make merged trees durable, and let the log release what these replace.
+//! Checkpoint commit: makes flushed trees durable and trims the WAL.
 
 use super::{CheckpointError, Trim};
 use crate::{
@@ -9,18 +9,18 @@ use crate::{
 use evenkeel_host::{Disk, Runtime};
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Makes the results of all merges so far durable, and releases the part of the log that they replace. Dropping the
-    /// future does not stop the flip.
+    /// Makes all completed flushes durable and releases the WAL records they cover. Dropping the future does not cancel
+    /// the commit.
     ///
     /// # Errors
-    /// Nothing was done, and the call may be repeated. Repeating it is useless after
-    /// [`SpaceError::Failed`](crate::space::SpaceError::Failed) or a failure of the log.
+    /// Nothing changed. The call may be retried, except after [`SpaceError::Failed`](crate::space::SpaceError::Failed)
+    /// or a WAL failure.
     pub async fn flip(&self) -> Result<(), CheckpointError> {
         self.flip_unless(|| false).await
     }
 
-    /// Flips, unless `is_done` holds once the flips under way have ended. So many callers that wait for one flip do not
-    /// cause more of them.
+    /// Commits a checkpoint, unless `is_done` holds after the commits in progress finish. This lets many callers share
+    /// one commit.
     pub(in crate::engine) async fn flip_unless(
         &self,
         is_done: impl Fn() -> bool,
@@ -29,7 +29,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         while !is_done() {
             let before = upkeep.flipping.borrow().clone();
             let Some(before) = before else { return self.begin_flip().await };
-            // Only its own caller cares how that flip went.
+            // That commit's result matters only to its own caller.
             let _ = before.done().await;
         }
         Ok(())
@@ -51,7 +51,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     async fn flip_now(&self) -> Result<(), CheckpointError> {
         let upkeep = &self.inner.upkeep;
         self.release_gone().await?;
-        // Everything that belongs to one moment is collected before anything is awaited.
+        // Capture a consistent state before the first await.
         let was_wanted = upkeep.is_flip_wanted.take();
         let (mut inventory, frame, lives, gone) = self.inner.partitions.borrow_mut().inventory();
         let (trims, mut finished) = (upkeep.trims.take(), upkeep.finished.take());
@@ -71,7 +71,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 Ok(())
             }
             Err(error) => {
-                // What was added meanwhile goes behind what was there before.
+                // Keep batches added meanwhile after the older ones.
                 finished.append(&mut upkeep.finished.borrow_mut());
                 *upkeep.finished.borrow_mut() = finished;
                 upkeep.trims.borrow_mut().extend(trims);
@@ -82,7 +82,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
     }
 
-    /// Gives up the pages of partitions that were dropped.
+    /// Releases the pages of dropped partitions.
     async fn release_gone(&self) -> Result<(), CheckpointError> {
         loop {
             let next = self.inner.partitions.borrow_mut().next_unreleased();
@@ -100,7 +100,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
     }
 
-    /// Releases the records of the log that flip `sequence` has made unnecessary.
+    /// Releases the WAL records made obsolete by checkpoint `sequence`.
     fn let_go(&self, sequence: u64, trims: &[Trim], gone: &[Gone]) {
         let mut partitions = self.inner.partitions.borrow_mut();
         let mut log = self.inner.log.borrow_mut();

@@ -1,6 +1,6 @@
 //! A spill holds the unflushed state of a [quarantined](super) partition in the page file.
 //!
-//! The partition's inventory row has the tree of its last flush, its promise and its applied position. The row's state
+//! The partition's manifest row has the tree of its last flush, its promise and its applied position. The row's state
 //! is an index of chunks:
 //!
 //! ```text
@@ -13,9 +13,9 @@
 //!
 //! | record | holds |
 //! |---|---|
-//! | begin | the owner's state at the last flush |
+//! | begin | the caller's state at the last flush |
 //! | entry in slot 0 | one row or tombstone of the memtable |
-//! | entry up to the applied slot | a note that the owner needs at a start |
+//! | entry up to the applied slot | entry metadata that the caller needs at startup |
 //! | later entry | an accepted entry that is not known to be chosen, with its ballot |
 
 use crate::engine::{
@@ -40,7 +40,7 @@ use evenkeel_host::{BURST_BYTES, Disk, FileId, Runtime};
 use evenkeel_model::Slot;
 use std::rc::Rc;
 
-/// No owner's state starts like this, so a release without spills cannot mistake the index for one.
+/// No caller state starts like this, so a release without spills cannot mistake the index for one.
 const MAGIC: &[u8; 16] = b"\xff\xff\xff\xff\xff\xff\xff\xffEKSPILL\x01";
 const REFERENCE_BYTES: usize = 24;
 

@@ -1,19 +1,18 @@
-//! Applied entries that a partition keeps in memory, for others to catch up by.
+//! Cache of recently applied entries, for follower catch-up.
 
 use super::{Tail, Waypoint, entry_bytes};
 use crate::limits::RECENT_ENTRY_OVERHEAD_BYTES;
 
-/// The recent entries of a partition as the shard's budget sees them.
+/// A partition's entry cache, as accounted in the shard's budget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Recent {
     /// Memory that they take.
     pub(crate) bytes: u64,
-    /// When the oldest of them must give way to others, if there is one.
+    /// Eviction priority of the oldest entry, if any.
     pub(crate) order: Option<Order>,
 }
 
-/// The lesser one gives way first: partitions that want fewer bytes before others, then older entries
-/// before newer ones.
+/// Eviction order, lowest first: by the partition's cache limit, then oldest entry first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Order {
     wanted_bytes: u64,

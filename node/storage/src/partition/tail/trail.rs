@@ -1,15 +1,14 @@
-//! Finds entries in the log that are no longer in memory: the place of one is noted at regular intervals.
+//! A sparse index of evicted entries in the WAL, with waypoints at regular intervals.
 //!
-//! To read entries between two such places, everything in the log between them is read, and the chain is
-//! followed back from the later one.
+//! To read entries, scan the WAL between two waypoints and follow the checksum chain back from the later one.
 
 use crate::engine::Position;
 use evenkeel_model::Slot;
 use std::collections::VecDeque;
 
-/// Maximum number of entries between two places.
+/// Maximum entries between two waypoints.
 const STEP_ENTRIES: u64 = 256;
-/// Maximum number of bytes between two places, without the last entry.
+/// Maximum bytes between two waypoints, excluding the last entry.
 const STEP_BYTES: u64 = 512 * 1024;
 
 /// An applied entry, and the frame with its record.
@@ -19,13 +18,13 @@ pub(crate) struct Waypoint {
     pub(crate) frame: u64,
 }
 
-/// The places of some entries, from a first one up to the last entry that is no longer in memory.
+/// Waypoints up to the last evicted entry.
 #[derive(Debug, Default)]
 pub(crate) struct Trail {
     begin: Waypoint,
     places: VecDeque<Waypoint>,
     end: Waypoint,
-    /// Bytes of the entries behind the last place.
+    /// Entry bytes since the last waypoint.
     bytes: u64,
 }
 
@@ -40,7 +39,7 @@ impl Trail {
         self.end.at
     }
 
-    /// Notes that the next entry leaves memory.
+    /// Records the eviction of the next entry.
     pub(crate) fn pass(&mut self, next: Waypoint, bytes: u64) {
         self.end = next;
         self.bytes += bytes;
@@ -51,7 +50,7 @@ impl Trail {
         }
     }
 
-    /// The places on both sides of the entries that follow `after`, if they are known.
+    /// The waypoints enclosing the entries that follow `after`, if known.
     pub(crate) fn around(&self, after: Slot) -> Option<(Waypoint, Waypoint)> {
         let behind = self.places.partition_point(|place| place.at.slot <= after);
         let from = behind.checked_sub(1).map_or(self.begin, |before| self.places[before]);
@@ -59,12 +58,12 @@ impl Trail {
         (from.at.slot <= after && after < to.at.slot).then_some((from, to))
     }
 
-    /// The frame of the first place that is noted behind its beginning.
+    /// The frame of the first waypoint after the trail's start.
     pub(crate) fn first_frame(&self) -> Option<u64> {
         self.places.front().map(|place| place.frame)
     }
 
-    /// Notes that frames before this one are gone.
+    /// Drops waypoints before this frame.
     pub(crate) fn forget(&mut self, frame: u64) {
         while let Some(next) = self.places.pop_front_if(|next| next.frame <= frame) {
             self.begin = next;

@@ -1,7 +1,6 @@
-//! Reads several pages that will be needed soon. Neighbours on the device are read by one operation, which costs little
-//! more than the read of a single page.
+//! Page prefetching. Adjacent pages are read in one operation, which costs little more than a single page.
 //!
-//! Merges write pages in key order, so leaves that follow each other in the tree are often neighbours.
+//! Flushes write pages in key order, so consecutive leaves are often adjacent on disk.
 
 use super::{Begun, PageCache, PageKind, PageReference, Reading};
 use crate::space::wait::Detached;
@@ -14,12 +13,12 @@ use std::{
 /// A page that is not in memory, and its read.
 type Missing<B> = (PageReference, Reading<B>);
 
-/// Pages whose reads have begun, in the order of their references, and those of them that nobody reads yet.
+/// The requested pages in order, and those whose reads still have to be submitted.
 type Found<B> = (Vec<Begun<B>>, Vec<Missing<B>>);
 
 impl<D: Disk> PageCache<D> {
-    /// Finds pages in memory, or begins to read them. `keep` lives until the reads that begin here are over. The caller
-    /// limits how much is read at once. If it `passes_through`, finding a page does not count as a use of it.
+    /// Looks up pages and starts reading the misses. `keep` lives until those reads complete. The caller bounds the
+    /// batch size. With `passes_through`, hits do not count as uses.
     pub(in crate::space) fn begin_all<R: Runtime>(
         &self,
         runtime: &R,
@@ -40,7 +39,7 @@ impl<D: Disk> PageCache<D> {
         begun
     }
 
-    /// Reads all runs of neighbours at the same time.
+    /// Reads all runs of adjacent pages concurrently.
     async fn read_runs<R: Runtime>(
         self,
         runtime: R,
@@ -89,7 +88,7 @@ impl<D: Disk> PageCache<D> {
         for (reference, reading) in neighbours {
             let read = match buffers.next() {
                 Some(buffer) => self.check(runtime, reference, buffer),
-                // It has no neighbours, or one of them cannot be read, which says nothing of the others.
+                // The page has no neighbours, or the combined read failed, possibly because of another page.
                 None => self.read_from_device(runtime, reference).await,
             };
             self.keep(reference, kind, &read);
@@ -97,7 +96,7 @@ impl<D: Disk> PageCache<D> {
         }
     }
 
-    /// The pages by one operation; nothing if that makes no sense or fails.
+    /// Reads adjacent pages in one operation; empty if that is pointless or fails.
     async fn read_by_one(&self, neighbours: &[Missing<D::Buffer>]) -> Vec<D::Buffer> {
         let [(first, _), _, ..] = neighbours else { return Vec::new() };
         let buffer = |(reference, _): &Missing<D::Buffer>| self.disk.page_buffer(reference.extent.bytes());

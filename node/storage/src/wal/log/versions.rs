@@ -1,5 +1,4 @@
-//! The version in which a log is written. It goes on in the one that it has, so that the program before can take it up
-//! again, until it is told that no such program is left.
+//! The WAL's format version. It stays unchanged, to allow rollback to the previous release, until explicitly upgraded.
 
 use super::{Class, Log};
 use crate::{
@@ -18,13 +17,13 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    /// Those of a log that goes on in this version.
+    /// The state of a WAL that continues in `version`.
     pub(super) fn of(version: u16) -> Versions {
         assert!((FRAME_VERSION_MIN..=FRAME_VERSION).contains(&version), "no other log is opened");
         Versions { former: version, present: version, since: 0 }
     }
 
-    /// That of the next frame.
+    /// The next frame's version.
     pub(super) fn present(self) -> u16 {
         self.present
     }
@@ -37,11 +36,11 @@ impl<D: Disk> Log<D> {
         if self.commits.durable() < since { former } else { present }
     }
 
-    /// Goes on in the latest version, in a segment of its own: earlier programs look at the first frame of each file.
-    /// Returns the frame that must be durable for that.
+    /// Upgrades to the latest version in a new segment, since earlier releases check each file's first frame. Returns
+    /// the frame that makes the upgrade durable.
     ///
     /// # Errors
-    /// There is no file for the segment yet, or the rest of the present one is needed. It may be repeated.
+    /// No segment file is ready, or the rest of the current segment is needed. Retryable.
     pub(crate) fn adopt_latest(&mut self) -> Result<u64, Refused> {
         if self.versions.present == FRAME_VERSION {
             return Ok(self.versions.since);
@@ -58,7 +57,7 @@ impl<D: Disk> Log<D> {
         self.ring.end_segment();
         let (former, since) = (self.versions.present, self.sequence_next);
         self.versions = Versions { former, present: FRAME_VERSION, since };
-        // Were this frame damaged without a trace, the log would go back to the former version.
+        // Undetected loss of this frame would revert the WAL to the old version.
         self.to_cover = since;
         self.release_wanted = true;
         self.wake_writer();

@@ -1,4 +1,4 @@
-//! Many writes at once.
+//! Batch writes.
 
 use super::Items;
 use super::change::WriteItem;
@@ -12,28 +12,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Pause after a write was refused for now; it doubles each time, and half of it is jitter.
+/// Initial backoff after a retryable rejection. It doubles each time, and half of it is jitter.
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 /// Longest pause between two attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Any number of puts and deletes, in any tables. They are made side by side, 32 at a time, each for itself and in no
-/// order, so a batch should have an item only once.
+/// Any number of puts and deletes, in any tables. They run independently and unordered, 32 at a time, so each item
+/// should appear only once.
 ///
-/// What is refused for now is tried again. The time limit is that of one write. When a write has used up its time, no
-/// further ones are begun.
+/// Temporary rejections are retried. The timeout applies to each write; once one times out, no more are started.
 #[must_use = "nothing is written until this is awaited"]
 pub struct Batch {
     client: Client,
     writes: Vec<WriteItem>,
 }
 
-/// Why a batch was not made as a whole.
+/// The error of a batch that did not complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchFailure {
-    /// How many writes were made.
+    /// The number of successful writes.
     pub done: usize,
-    /// The others, by their places in the batch, counted from zero. They were not made unless the error says so.
+    /// The other writes, by zero-based index. They were not applied unless the error says otherwise.
     pub left: Vec<(usize, Error)>,
 }
 
@@ -50,14 +49,14 @@ impl fmt::Display for BatchFailure {
 impl std::error::Error for BatchFailure {}
 
 impl Client {
-    /// A batch of writes, still without any.
+    /// Creates an empty batch.
     pub fn batch(&self) -> Batch {
         Batch { client: self.clone(), writes: Vec::new() }
     }
 }
 
 impl Batch {
-    /// Puts an item, in place of one with the same key.
+    /// Puts an item, replacing any with the same key.
     pub fn put(mut self, table: impl Into<Arc<str>>, item: impl ToItem) -> Batch {
         self.writes.push(self.client.items(table).put(item));
         self
@@ -69,7 +68,7 @@ impl Batch {
         self
     }
 
-    /// Lets each write take this long, retries included, instead of what the client's configuration says.
+    /// Overrides the configured timeout per write, including retries.
     pub fn within(mut self, timeout: Duration) -> Batch {
         self.client = self.client.within(timeout);
         self
@@ -108,7 +107,7 @@ impl Batch {
     }
 }
 
-/// Writes until it is done, refused for good, or out of time.
+/// Retries a write until it succeeds, fails permanently or times out.
 async fn persist(client: Client, write: WriteItem) -> Result<(), Error> {
     let deadline = client.deadline();
     let WriteItem { items, deed, demands } = write;

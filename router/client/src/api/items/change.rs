@@ -20,14 +20,14 @@ pub struct WriteItem {
     pub(super) demands: Demands,
 }
 
-/// What becomes of an item.
+/// The kind of write.
 pub(super) enum Deed {
     Put(Attributes),
     Delete(ItemKey),
     Update(ItemKey, Changes),
 }
 
-/// What must be true for a write, and what it answers.
+/// A write's condition and return values.
 #[derive(Default)]
 pub(super) struct Demands {
     pub(super) condition: Option<Condition>,
@@ -45,8 +45,7 @@ macro_rules! on_terms {
                 self
             }
 
-            /// Lets [`Written::old`] hold the item as it was before, and [`Error::ConditionFailed`] the item that did
-            /// not meet the condition.
+            /// Returns the old item in [`Written::old`], or in [`Error::ConditionFailed`] if the condition fails.
             pub fn returning_old(mut self) -> $write {
                 self.demands.return_old = true;
                 self
@@ -86,7 +85,7 @@ impl Deed {
         })
     }
 
-    /// A node says what is wrong with an update, but not with which attribute. This adds those that may be meant.
+    /// Adds the candidate attributes to an update error, since the node does not name them.
     fn explain(&self, error: Error) -> Error {
         match (self, error) {
             (Deed::Update(_, changes), Error::Invalid { message }) => {

@@ -13,7 +13,7 @@ use evenkeel_model::limits::STORED_ITEM_BYTES_MAX;
 use evenkeel_wire::BODY_BYTES_MAX;
 use std::ops::Not;
 
-/// Most values that [`AttributePath::one_of`] takes, as in DynamoDB.
+/// Maximum values for [`AttributePath::one_of`], as in DynamoDB.
 const ONE_OF_MAX: usize = 100;
 /// Largest program that is sent.
 const PROGRAM_BYTES_MAX: usize = 5 * 1024 * 1024;
@@ -24,7 +24,7 @@ const _: () = assert!(
     "an update on a condition fits in a frame"
 );
 
-/// An attribute of an item, or a value inside it. A text stands for the attribute of this name, dots included.
+/// The path to an attribute or nested value. A string is one attribute name, even if it contains dots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttributePath(Path);
 
@@ -32,8 +32,7 @@ pub struct AttributePath(Path);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttributeSize(Path);
 
-/// What must be true of an item. A write on a condition is made if the stored item meets it; a query or scan with one
-/// yields the items that do.
+/// A predicate on an item, used as a write condition or as a query or scan filter.
 #[derive(Clone, Debug)]
 pub struct Condition(Result<Program, ItemFault>);
 
@@ -54,7 +53,7 @@ impl From<String> for AttributePath {
     }
 }
 
-/// A path as it stands in errors: `cargo.tons[2]`.
+/// Formats a path for errors: `cargo.tons[2]`.
 pub(super) fn shown(path: &Path) -> String {
     let steps = path.steps().iter().map(|step| match step {
         Step::Name(name) => format!(".{name}"),
@@ -87,17 +86,17 @@ macro_rules! comparisons {
 }
 
 comparisons! {
-    /// It is there, and has this value.
+    /// Exists and equals the value.
     equals => Equal;
-    /// It has another value, or is not there.
+    /// Differs from the value, or is missing.
     differs_from => NotEqual;
-    /// It is of the same type and below this value.
+    /// Has the same type and is less than the value.
     less_than => Less;
-    /// It is of the same type, and below or equal to this value.
+    /// Has the same type and is at most the value.
     at_most => LessOrEqual;
-    /// It is of the same type and above this value.
+    /// Has the same type and is greater than the value.
     greater_than => Greater;
-    /// It is of the same type, and above or equal to this value.
+    /// Has the same type and is at least the value.
     at_least => GreaterOrEqual;
 }
 
@@ -107,7 +106,7 @@ impl AttributePath {
         AttributePath(self.0.then(Step::Name(name.into())))
     }
 
-    /// The element at this place in a list, counted from zero.
+    /// The list element at this zero-based index.
     pub fn element(self, index: u32) -> AttributePath {
         AttributePath(self.0.then(Step::Index(index)))
     }
@@ -117,7 +116,7 @@ impl AttributePath {
         AttributeSize(self.0)
     }
 
-    /// It is not below the first and not above the second.
+    /// Is between `low` and `high`, inclusive.
     pub fn between(self, low: impl ToValue, high: impl ToValue) -> Condition {
         match low.into_value() {
             Ok(low) => {
@@ -127,7 +126,7 @@ impl AttributePath {
         }
     }
 
-    /// It has one of these values, of which there are 100 at most.
+    /// Equals one of up to 100 values.
     pub fn one_of(self, values: impl IntoIterator<Item = impl ToValue>) -> Condition {
         let values: Result<Vec<_>, _> =
             values.into_iter().map(|value| value.into_value().map(Operand::Value)).collect();
@@ -143,12 +142,12 @@ impl AttributePath {
         }
     }
 
-    /// It is there, whatever its value.
+    /// The attribute exists.
     pub fn exists(self) -> Condition {
         Condition::of(Test::Exists(self.0))
     }
 
-    /// It is not there.
+    /// The attribute does not exist.
     pub fn is_missing(self) -> Condition {
         Condition::of(Test::NotExists(self.0))
     }
@@ -186,7 +185,7 @@ impl AttributePath {
         Condition(Err(self.fault(fault)))
     }
 
-    /// A fault of a value that belongs here.
+    /// Adds this path to a value's error.
     pub(super) fn fault(&self, fault: ItemFault) -> ItemFault {
         fault.under(&shown(&self.0))
     }
@@ -213,7 +212,7 @@ impl Condition {
         self.combined(other, Logic::Or)
     }
 
-    /// What must hold if one more condition does, too.
+    /// Combines an optional condition and another one with AND.
     pub(super) fn join_all(before: Option<Condition>, more: Condition) -> Option<Condition> {
         Some(match before {
             Some(before) => before.and(more),
@@ -235,7 +234,7 @@ impl Condition {
         }))
     }
 
-    /// The program as nodes take it.
+    /// Encodes the program for the node.
     pub(crate) fn encode(&self) -> Result<Vec<u8>, Error> {
         let program = self.0.as_ref().map_err(|fault| Error::from(fault.clone()))?;
         check_program(program.encode())

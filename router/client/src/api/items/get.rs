@@ -8,7 +8,7 @@ use crate::api::transactions::in_conflict;
 use evenkeel_caller::{Consistency, Error, GotTogether, StoredItem};
 use tokio::task::JoinSet;
 
-/// Most requests of one batch under way at once.
+/// Maximum in-flight requests per batch.
 pub(super) const REQUESTS_AT_ONCE: usize = 32;
 
 /// Reads an item.
@@ -19,7 +19,7 @@ pub struct GetItem {
     pub(super) consistency: Consistency,
 }
 
-/// Reads many items by their keys, 32 at a time. The answer has a place for each key, in order.
+/// Reads many items by key, 32 at a time. Returns one entry per key, in order.
 #[must_use = "nothing is read until this is awaited"]
 pub struct GetItems {
     pub(super) items: Items,
@@ -39,13 +39,13 @@ impl GetItem {
 }
 
 impl GetItems {
-    /// Reads all of them, 100 at most, as of one moment: of a transaction they show everything or nothing.
+    /// Reads up to 100 items as a consistent snapshot, which shows all or none of any transaction.
     pub fn together(mut self) -> GetItems {
         self.are_together = true;
         self
     }
 
-    /// Ends with the first error; what is under way is then dropped.
+    /// Stops at the first error and drops in-flight requests.
     pub(super) async fn carry_out(self) -> Result<Vec<Option<StoredItem>>, Error> {
         if self.are_together {
             return self.read_together().await;

@@ -9,7 +9,7 @@ use evenkeel_model::limits::{PARTITION_KEY_BYTES_MAX, SORT_KEY_BYTES_MAX};
 use evenkeel_model::{Attributes, KeyFault, KeySchema, KeyValue, Number};
 use std::convert::identity;
 
-/// What can be the value of a key attribute: texts, integers, [`Number`], [`Binary`] and [`KeyValue`].
+/// Types usable as a key attribute: strings, integers, [`Number`], [`Binary`] and [`KeyValue`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not the value of a key",
     note = "pass a string, an integer, a `Number` or a `Binary`"
@@ -19,8 +19,8 @@ pub trait ToKeyValue {
     fn into_key_value(self) -> KeyValue;
 }
 
-/// What names an item: the value of its partition key, or a pair with that of its sort key, or [`Attributes`] that hold
-/// the key attributes and no others.
+/// Types usable as a primary key: a partition key value, a pair of partition and sort key, or [`Attributes`] with
+/// exactly the key attributes.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not the key of an item",
     note = "pass a string, an integer, a `Number`, a `Binary`, a pair of them, or `Attributes`"
@@ -30,7 +30,7 @@ pub trait ToKey {
     fn into_key(self) -> ItemKey;
 }
 
-/// The key of an item, before it is held against a table.
+/// A primary key not yet validated against a schema.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ItemKey {
     /// The partition key and, in tables that have one, the sort key.
@@ -107,7 +107,7 @@ impl ToKey for Attributes {
 }
 
 impl ItemKey {
-    /// The encoded key, if it is one of the table.
+    /// Validates and encodes the key.
     pub(super) fn encode(&self, schema: &KeySchema) -> Result<Vec<u8>, Error> {
         let (partition, sort) = match self {
             ItemKey::Attributes(attributes) => return exact_key(schema, attributes),
@@ -125,7 +125,7 @@ impl ItemKey {
         Ok(encode_key(partition, sort))
     }
 
-    /// What is known of it before it is held against a table.
+    /// The routing hint available without the schema.
     pub(super) fn hint(&self) -> KeyHint {
         match self {
             ItemKey::Values(partition, sort) => KeyHint::at(encode_key(partition, sort.as_ref())),
@@ -148,37 +148,37 @@ impl ItemKey {
 
 /// Sort keys from Rust's own values.
 impl SortCondition {
-    /// This one.
+    /// Equal to the value.
     pub fn equals(value: impl ToKeyValue) -> SortCondition {
         SortCondition::Equals(value.into_key_value())
     }
 
-    /// Those below this one.
+    /// Less than the value.
     pub fn less_than(value: impl ToKeyValue) -> SortCondition {
         SortCondition::Less(value.into_key_value())
     }
 
-    /// Those below and this one.
+    /// Less than or equal to the value.
     pub fn at_most(value: impl ToKeyValue) -> SortCondition {
         SortCondition::LessOrEqual(value.into_key_value())
     }
 
-    /// Those above this one.
+    /// Greater than the value.
     pub fn greater_than(value: impl ToKeyValue) -> SortCondition {
         SortCondition::Greater(value.into_key_value())
     }
 
-    /// Those above and this one.
+    /// Greater than or equal to the value.
     pub fn at_least(value: impl ToKeyValue) -> SortCondition {
         SortCondition::GreaterOrEqual(value.into_key_value())
     }
 
-    /// Those from the first to the last, both included.
+    /// Between `first` and `last`, inclusive.
     pub fn between(first: impl ToKeyValue, last: impl ToKeyValue) -> SortCondition {
         SortCondition::Between(first.into_key_value(), last.into_key_value())
     }
 
-    /// Strings or binaries that begin like this.
+    /// Strings or binaries with this prefix.
     pub fn begins_with(start: impl ToKeyValue) -> SortCondition {
         SortCondition::BeginsWith(start.into_key_value())
     }

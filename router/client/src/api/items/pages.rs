@@ -34,15 +34,14 @@ pub struct QueryItems {
     query: Query,
 }
 
-/// Reads the items of a whole table, in no order that means anything.
+/// Reads all items of a table, in unspecified order.
 #[must_use = "nothing is read until this, or its stream, is awaited"]
 pub struct ScanItems {
     pub(super) many: Many,
     segment: Segment,
 }
 
-/// The items of a query or scan, read page by page as they are taken. It ends after an error. Dropping it ends the
-/// reading.
+/// The items of a query or scan, fetched page by page on demand. Ends after an error. Dropping it stops the read.
 #[must_use = "nothing is read until items are taken"]
 pub struct ItemStream {
     found: vec::IntoIter<StoredItem>,
@@ -50,7 +49,7 @@ pub struct ItemStream {
     reading: Option<Reading>,
 }
 
-/// A secondary index of a table. A global one has each change a moment later than the table.
+/// A secondary index of a table. Global indexes are eventually consistent.
 ///
 /// ```no_run
 /// # use evenkeel_client::{Client, Error, SortCondition, StoredItem};
@@ -72,18 +71,18 @@ pub(super) struct Many {
     index: Option<Arc<str>>,
     pub(super) consistency: Consistency,
     filter: Option<Condition>,
-    /// How many items are still wanted.
+    /// The remaining item limit.
     limit: u64,
     after: Option<PageKey>,
 }
 
-/// One of so many parts of a table.
+/// A segment of a parallel scan.
 struct Segment {
     number: u32,
     of: u32,
 }
 
-/// Encoded keys from one on, up to another one, and whether the last one comes first.
+/// Encoded lower and upper bounds, and whether to read in reverse.
 type KeyRange = (Vec<u8>, Option<Vec<u8>>, bool);
 
 enum Wanted {
@@ -104,8 +103,7 @@ type Reading = Pin<Box<dyn Future<Output = (Pages, Result<Page, Error>)> + Send>
 macro_rules! reads_of_many {
     ($($request:ident)*) => {$(
         impl $request {
-            /// Leaves out items that do not meet this condition. They are read all the same, which takes its time. Of
-            /// several conditions all must hold.
+            /// Omits items that fail this condition; they are still read. Multiple filters must all hold.
             pub fn filter(mut self, condition: Condition) -> $request {
                 self.many.filter = Condition::join_all(self.many.filter, condition);
                 self
@@ -117,13 +115,13 @@ macro_rules! reads_of_many {
                 self
             }
 
-            /// Begins behind the end of a page.
+            /// Resumes after a previous page.
             pub fn after(mut self, page: PageKey) -> $request {
                 self.many.after = Some(page);
                 self
             }
 
-            /// The items one by one. They are read in pages of a megabyte, each when the one before is used up.
+            /// Streams the items, fetching 1 MB pages on demand.
             pub fn stream(self) -> ItemStream {
                 ItemStream { found: Vec::new().into_iter(), reading: self.pages().begin() }
             }
@@ -196,7 +194,7 @@ impl ScanItems {
         ScanItems { many: Many::new(items), segment: Segment { number: 0, of: 1 } }
     }
 
-    /// Reads one of `of` parts of the table, counted from zero, so that several programs can share a scan.
+    /// Reads one zero-based segment out of `of`, for a parallel scan.
     pub fn segment(mut self, number: u32, of: u32) -> ScanItems {
         self.segment = Segment { number, of };
         self
@@ -215,7 +213,7 @@ impl Many {
 }
 
 impl Wanted {
-    /// Where a page begins that follows another one, or the first one.
+    /// The routing hint for the first or next page.
     fn hint(&self, after: Option<&PageKey>) -> KeyHint {
         match self {
             Wanted::Query(query) => begin_hint(query_bounds(query), query.reverse, after),
@@ -226,8 +224,7 @@ impl Wanted {
         }
     }
 
-    /// The encoded keys that are wanted, and whether to begin with the last one. They are those of a table, or of a local
-    /// index.
+    /// The key range and direction, in a table or local index.
     fn range(&self, schema: &KeySchema, index: Option<u8>) -> Result<KeyRange, Error> {
         match self {
             Wanted::Query(query) => {
@@ -260,7 +257,7 @@ impl Segment {
 }
 
 impl Pages {
-    /// Reads the next page when it is polled; nothing if no item is wanted.
+    /// A future for the next page; `None` if the limit is reached.
     fn begin(mut self) -> Option<Reading> {
         if self.many.limit == 0 {
             return None;
@@ -271,7 +268,7 @@ impl Pages {
         }))
     }
 
-    /// Turns to the next page; false if there is none, or no more items are wanted.
+    /// Advances to the next page. Returns false at the end or the limit.
     fn go_on(&mut self, after: Option<PageKey>) -> bool {
         self.many.after = after;
         self.many.after.is_some() && self.many.limit > 0
@@ -321,7 +318,7 @@ impl Pages {
         client.range_encoded(&rows, &range).await
     }
 
-    /// What the next page asks for, of a table with these keys or of a local index.
+    /// Builds the request for the next page of a table or local index.
     fn range(
         &self,
         schema: &KeySchema,
@@ -348,7 +345,7 @@ impl Pages {
 }
 
 impl ItemStream {
-    /// The next item; nothing if there is none, or after an error. Dropping this future loses no item.
+    /// The next item; `None` at the end or after an error. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<StoredItem, Error>> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }

@@ -1,4 +1,4 @@
-//! What serde writes into items and reads from them, and keys against tables.
+//! Tests of serde item conversion and key validation.
 
 use super::key::ToKey;
 use super::{Binary, Decimal, ItemFault, Set, ToItem, ToValue};

@@ -1,4 +1,4 @@
-//! Writes that are made together or not at all.
+//! The transaction builder.
 
 use super::change::Deed;
 use super::condition::Condition;
@@ -16,8 +16,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Writes and checks that are carried out together or not at all: up to 100, each of another item, in any tables. Awaiting it
-/// sends it.
+/// An atomic set of up to 100 writes and checks on distinct items, in any tables. Awaiting it sends it.
 ///
 /// ```no_run
 /// # use evenkeel_client::{Client, TransactionFailure, attribute};
@@ -40,7 +39,7 @@ pub struct Transaction {
     return_old: bool,
 }
 
-/// What becomes of an item, and on which condition.
+/// One item's change and condition.
 struct Action {
     table: Arc<str>,
     deed: Result<Act, ItemFault>,
@@ -52,10 +51,10 @@ enum Act {
     Write(Deed),
 }
 
-/// Why a transaction was not made. Nothing was written, unless the error says that this is not known.
+/// Why a transaction failed. Nothing was written, unless the error is an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransactionFailure {
-    /// Some actions cannot be carried out: their places in the transaction, counted from zero, and why.
+    /// The rejected actions, by zero-based index, with their errors.
     Refused(Vec<(usize, Error)>),
     /// The transaction failed as a whole.
     Failed(Error),
@@ -82,14 +81,14 @@ impl From<Error> for TransactionFailure {
 }
 
 impl Client {
-    /// A transaction, still without any action.
+    /// Creates an empty transaction.
     pub fn transaction(&self) -> Transaction {
         Transaction { client: self.clone(), actions: Vec::new(), name: None, return_old: false }
     }
 }
 
 impl Transaction {
-    /// Puts an item, in place of one with the same key.
+    /// Puts an item, replacing any with the same key.
     pub fn put(self, table: impl Into<Arc<str>>, item: impl ToItem) -> Transaction {
         self.with(table.into(), item.into_item().map(|item| Act::Write(Deed::Put(item))), None)
     }
@@ -99,8 +98,7 @@ impl Transaction {
         self.with(table.into(), Ok(Act::Write(Deed::Delete(key.into_key()))), None)
     }
 
-    /// Changes the item with this key, or makes it. `change` builds the update, as [`Items::update`](crate::Items::update)
-    /// begins it.
+    /// Updates or creates an item. `change` receives a builder like that of [`Items::update`](crate::Items::update).
     pub fn update(
         self,
         table: impl Into<Arc<str>>,
@@ -112,12 +110,12 @@ impl Transaction {
         self.with(table, Ok(Act::Write(Deed::Update(key, changes))), demands.condition)
     }
 
-    /// Writes nothing to the item with this key, but must find that it meets this condition.
+    /// Checks a condition on an item without writing it.
     pub fn check(self, table: impl Into<Arc<str>>, key: impl ToKey, condition: Condition) -> Transaction {
         self.with(table.into(), Ok(Act::Check(key.into_key())), Some(condition))
     }
 
-    /// Adds a condition to the action before this: the stored item must meet it.
+    /// Adds a condition to the preceding action.
     pub fn when(mut self, condition: Condition) -> Transaction {
         if let Some(action) = self.actions.last_mut() {
             action.condition = Condition::join_all(action.condition.take(), condition);
@@ -125,27 +123,26 @@ impl Transaction {
         self
     }
 
-    /// Gives it a name, such as a UUID. For ten minutes, a transaction of this name has an effect only once, however often it
-    /// is sent. So it can be sent again after [`Error::OutcomeUnknown`]. Other actions under the same name fail with
-    /// [`Error::Invalid`].
+    /// Sets an idempotency token, such as a UUID. For ten minutes the transaction is applied only once, so it can be
+    /// resent after [`Error::OutcomeUnknown`]. Different actions with the same token fail with [`Error::Invalid`].
     pub fn named(mut self, name: u128) -> Transaction {
         self.name = Some(name);
         self
     }
 
-    /// Lets [`Error::ConditionFailed`] hold the items that did not meet their conditions.
+    /// Returns the items that fail their conditions in [`Error::ConditionFailed`].
     pub fn returning_old(mut self) -> Transaction {
         self.return_old = true;
         self
     }
 
-    /// Lets it take this long, retries included, instead of what the client's configuration says.
+    /// Overrides the configured timeout, including retries.
     pub fn within(mut self, timeout: Duration) -> Transaction {
         self.client = self.client.within(timeout);
         self
     }
 
-    /// Carries it out, as awaiting it does.
+    /// Runs the transaction; equivalent to awaiting it.
     ///
     /// # Errors
     /// See [`TransactionFailure`].
@@ -158,7 +155,7 @@ impl Transaction {
         let transacted = loop {
             let mut tables = Vec::new();
             let transacted = self.carry_out_by(&client, &mut tables).await;
-            // As for single items: another table may have taken the name of one of them.
+            // As for single items: one of the tables may have been recreated.
             if !is_by_table(&transacted) || client.are_current(&tables).await {
                 break transacted?;
             }
@@ -188,7 +185,7 @@ impl Transaction {
         self
     }
 
-    /// Sends it to the tables that the client knows by their names; these are told in any case.
+    /// Runs the transaction against the cached tables, and reports those tables even on failure.
     async fn carry_out_by(
         &self,
         client: &Client,
@@ -234,7 +231,7 @@ impl Act {
     }
 }
 
-/// The error that a single write would have had; nothing if nothing was wrong with the action.
+/// The equivalent single-write error; `None` if the action did not fail.
 fn error_of(reason: TransactReason) -> Option<Error> {
     let TransactReason { code, message, old, bytes } = reason;
     Some(match code {

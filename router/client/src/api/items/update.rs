@@ -10,11 +10,11 @@ use evenkeel_caller::{Error, ItemFault};
 use evenkeel_expression::{Action, Path, SetOperand, Update, UpdateView};
 use evenkeel_model::{AttributeValue, KeySchema};
 
-/// Most changes in one update: as many as DynamoDB's longest expression has room for.
+/// Maximum changes per update: as many as fit in DynamoDB's longest expression.
 const CHANGES_MAX: usize = 2048;
-/// Most changes that an error names.
+/// Maximum changes listed in an error.
 const CHANGES_TOLD_MAX: usize = 5;
-/// Most operands of programs that were made elsewhere.
+/// Maximum operands in externally built programs.
 const OPERANDS_MAX: usize = 4 * CHANGES_MAX;
 
 const _: () = assert!(
@@ -22,8 +22,7 @@ const _: () = assert!(
     "a change has at most 4 operands, with numbers of 16 bits"
 );
 
-/// Changes an item, or makes it if it is not there. Everything is read from the item as it was, then all changes are
-/// made at once.
+/// Updates or creates an item. All operands are read from the old item, then all changes apply at once.
 #[must_use = "nothing is written until this is awaited"]
 pub struct UpdateItem {
     pub(super) items: Items,
@@ -33,13 +32,13 @@ pub struct UpdateItem {
 }
 
 impl UpdateItem {
-    /// Puts a value there, whether there was one or not.
+    /// Sets a value, replacing any existing one.
     pub fn set(mut self, path: impl Into<AttributePath>, value: impl ToValue) -> UpdateItem {
         self.changes.set(path.into(), value);
         self
     }
 
-    /// Puts a value there if there is none.
+    /// Sets a value unless one exists.
     pub fn set_if_missing(mut self, path: impl Into<AttributePath>, value: impl ToValue) -> UpdateItem {
         self.changes.set_if_missing(path.into(), value);
         self
@@ -64,26 +63,26 @@ impl UpdateItem {
         self
     }
 
-    /// Takes the members of a [`Set`](crate::Set) out of the set that is there. An emptied set is removed.
+    /// Removes the members of a [`Set`](crate::Set) from the stored set. An emptied set is removed.
     pub fn take_from(mut self, path: impl Into<AttributePath>, set: impl ToValue) -> UpdateItem {
         self.changes.take_from(path.into(), set);
         self
     }
 
-    /// Makes the changes of a program, too.
+    /// Appends the actions of a program.
     pub fn program(mut self, program: Update) -> UpdateItem {
         self.changes.join(program);
         self
     }
 
-    /// Lets [`Written::new`](crate::Written::new) hold the item as it is now.
+    /// Returns the new item in [`Written::new`](crate::Written::new).
     pub fn returning_new(mut self) -> UpdateItem {
         self.demands.return_new = true;
         self
     }
 }
 
-/// The changes of an update as a program, or why they cannot be made.
+/// An update program being built, or its error.
 #[derive(Default)]
 pub(super) struct Changes {
     program: Update,
@@ -124,7 +123,7 @@ impl Changes {
         });
     }
 
-    /// Makes an action of a path and a value, and takes it in.
+    /// Builds and appends an action from a path and a value.
     fn change(
         &mut self,
         path: AttributePath,
@@ -148,7 +147,7 @@ impl Changes {
         }
     }
 
-    /// Keeps the first reason why the update cannot be made.
+    /// Records the first error.
     fn refuse(&mut self, fault: ItemFault) {
         self.fault.get_or_insert(fault);
     }
@@ -178,7 +177,7 @@ impl Changes {
         }
     }
 
-    /// What is changed, for the end of an error.
+    /// Lists the changes, for an error message.
     pub(super) fn told(&self) -> String {
         let mut targets = self.program.targets().map(shown);
         let told: Vec<String> = targets.by_ref().take(CHANGES_TOLD_MAX).collect();
@@ -189,7 +188,7 @@ impl Changes {
         }
     }
 
-    /// The program as nodes take it, if the table allows the changes.
+    /// Validates the changes against the schema and encodes them.
     pub(super) fn encode(&self, schema: &KeySchema) -> Result<Vec<u8>, Error> {
         if let Some(fault) = &self.fault {
             return Err(fault.clone().into());
@@ -202,7 +201,7 @@ impl Changes {
                 return Err(Error::invalid(message));
             }
         }
-        // In this order a path stands right before those that it is the beginning of.
+        // Sorting puts a path directly before those it is a prefix of.
         targets.sort_unstable();
         if let Some(pair) = targets.windows(2).find(|pair| pair[1].steps().starts_with(pair[0].steps())) {
             let [one, two] = [pair[0], pair[1]].map(shown);
@@ -249,7 +248,7 @@ mod tests {
         changes.encode(&schema()).expect_err("it cannot be made").to_string()
     }
 
-    /// What a program makes of an item that has everything, and of none.
+    /// A program's results on a fully populated item and on a missing one.
     fn outcomes(program: &[u8]) -> [Result<Option<Attributes>, String>; 2] {
         let key = Attributes::from_iter([("port", stored("Hull"))]);
         let item = Attributes::from_iter([

@@ -1,4 +1,4 @@
-//! Attribute values and items from Rust's own types, and wrappers for what serde has no word for.
+//! Conversions from Rust types to attribute values and items, and wrappers for types that serde lacks.
 
 use super::write::{SET, ValueWriter};
 use evenkeel_caller::{ItemFault, NUMBER};
@@ -8,8 +8,7 @@ use serde::de::{self, Deserialize, Deserializer, SeqAccess, Visitor};
 use serde::ser::{Serialize, Serializer};
 use std::fmt;
 
-/// What can be stored as the value of an attribute: references to whatever serde can serialize, texts among them, and
-/// some values of their own.
+/// Types usable as an attribute value: references to any serializable type, including strings, and some owned types.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be stored as a value",
     note = "pass a reference to it, if it derives `serde::Serialize`"
@@ -118,7 +117,7 @@ fn key_value(value: KeyValue) -> Made {
     Ok(value.to_attribute())
 }
 
-/// The value with its sets and maps in order, as they are stored.
+/// Sorts a value's sets and maps into stored order.
 fn in_order(value: AttributeValue) -> Made {
     Ok(match value {
         AttributeValue::Ss(members) => AttributeValue::Ss(set(members)?),
@@ -151,7 +150,7 @@ fn set<T: Ord>(mut members: Vec<T>) -> Result<Vec<T>, ItemFault> {
     Ok(members)
 }
 
-/// A set of what a list holds.
+/// Converts a list to a set.
 pub(super) fn set_of(list: AttributeValue) -> Made {
     let AttributeValue::L(elements) = list else {
         return Err(ItemFault::new(format!(
@@ -271,7 +270,7 @@ impl<'de> Visitor<'de> for DecimalVisitor {
         f.write_str("a number")
     }
 
-    /// Stored numbers come as texts, with all of their digits.
+    /// Stored numbers arrive as strings, at full precision.
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Decimal, E> {
         Number::parse(text).map(Decimal).map_err(E::custom)
     }

@@ -1,7 +1,7 @@
-//! Makes attribute values out of what serde serializes.
+//! A serde serializer for attribute values.
 //!
-//! Structs and maps become maps, sequences and tuples lists, `None` and unit NULL. Variants of enums are named as in
-//! JSON: a string, or a map whose one entry has the variant's name.
+//! Structs and maps become maps, sequences and tuples become lists, and `None` and unit become NULL. Enums are tagged
+//! as in JSON: a string, or a single-entry map keyed by the variant name.
 
 use super::value::set_of;
 use evenkeel_caller::{ItemFault, NUMBER};
@@ -13,22 +13,22 @@ use serde::ser::{
 };
 use std::fmt;
 
-/// The name of the newtype around what shall be a set.
+/// The serde name of the newtype that marks a set.
 pub(super) const SET: &str = "$evenkeel::Set";
 
 type Made = Result<AttributeValue, ItemFault>;
 
-/// Makes one value.
+/// Serializes one value.
 #[derive(Clone, Copy)]
 pub(super) struct ValueWriter;
 
-/// Makes a list, in an entry of a variant's name if there is one.
+/// Serializes a list, optionally tagged with a variant name.
 pub(super) struct ListWriter {
     variant: Option<&'static str>,
     elements: Vec<AttributeValue>,
 }
 
-/// Makes a map, in an entry of a variant's name if there is one.
+/// Serializes a map, optionally tagged with a variant name.
 pub(super) struct MapWriter {
     variant: Option<&'static str>,
     entries: Vec<Attribute>,

@@ -1,5 +1,4 @@
-//! What other tasks want of the endpoint's task. It takes all of it at once, so what is ordered before its turn leaves
-//! together.
+//! The endpoint task's command queue. It is drained all at once, so frames queued before a turn are sent together.
 
 use super::handle::{Lane, Line};
 use crate::transport::pending::Errand;
@@ -11,26 +10,26 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
 
-/// One thing to do.
+/// A command.
 pub(super) enum Order {
     Connect(Arc<Line>, Box<Dial>),
     Send(Arc<Line>, Lane, Bytes),
-    /// The frame of an errand with this id is made, and sent on the small lane.
+    /// Encode the inline request with this ID and send it on the small lane.
     Run(Arc<Line>, Arc<dyn Errand>, u64),
-    /// The line was given up; the other side is to be told.
+    /// Close an abandoned connection and notify the peer.
     Close(Arc<Line>),
     /// All connections are closed, and then the task ends.
     End,
 }
 
-/// To whom a connection is made, and how.
+/// The destination and configuration of a new connection.
 pub(super) struct Dial {
     pub(super) config: ClientConfig,
     pub(super) address: SocketAddr,
     pub(super) name: String,
 }
 
-/// The orders that the task has not taken yet.
+/// The pending commands.
 #[derive(Default)]
 pub(super) struct Orders(Mutex<Given>);
 
@@ -43,7 +42,7 @@ struct Given {
 }
 
 impl Orders {
-    /// Returns whether the order will be carried out. None is behind [`Order::End`].
+    /// Queues a command. Returns false after [`Order::End`].
     pub(super) fn give(&self, order: Order) -> bool {
         let mut given = lock(&self.0);
         if given.is_ended {
@@ -59,14 +58,14 @@ impl Orders {
         true
     }
 
-    /// Exchanges an empty list for the orders. The next one wakes the task.
+    /// Swaps the pending commands into an empty list. The next command wakes the task.
     pub(super) fn take(&self, orders: &mut Vec<Order>, task: &Waker) {
         let mut given = lock(&self.0);
         mem::swap(&mut given.orders, orders);
         given.task.get_or_insert_with(|| task.clone());
     }
 
-    /// The task is gone. Returns what it has left undone.
+    /// Closes the queue when the task exits, and returns the unprocessed commands.
     pub(super) fn end(&self) -> Vec<Order> {
         mem::replace(&mut *lock(&self.0), Given { is_ended: true, ..Given::default() }).orders
     }

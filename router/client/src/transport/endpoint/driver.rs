@@ -1,8 +1,7 @@
-//! The endpoint's task, which works in turns.
+//! The endpoint's event loop.
 //!
-//! A turn takes the orders, one batch of datagrams, and the timers that are due. Then it serves each connection that any of
-//! these was for: answers are handed over, frames are written, and datagrams leave. Other tasks run between two turns,
-//! however much is left to do.
+//! Each turn processes the commands, one batch of datagrams, and due timers. It then serves each affected connection:
+//! delivers responses, writes frames and sends datagrams. The task yields between turns, however much work remains.
 
 use super::CLOSED;
 use super::commands::{Dial, Order, Orders};
@@ -26,19 +25,19 @@ use std::time::Instant;
 use std::{array, mem};
 use tokio::time::{Sleep, sleep_until};
 
-/// All that the task has.
+/// The event loop's state.
 pub(super) struct Turns {
     orders: Arc<Orders>,
-    /// Working space for the orders of one turn.
+    /// Scratch buffer for one turn's commands.
     taken: Vec<Order>,
     endpoint: Endpoint,
     /// The connections, by their handles.
     peers: Vec<Option<Box<Peer>>>,
-    /// Those that have something to do, each once.
+    /// Connections with pending work, without duplicates.
     listed: VecDeque<ConnectionHandle>,
     answers: Answers,
     socket: Arc<dyn AsyncUdpSocket>,
-    /// Room for one batch of datagrams, and for what the kernel tells about them.
+    /// Buffers for one batch of datagrams and their metadata.
     received: Vec<u8>,
     about: [RecvMeta; RECEIVES_PER_TURN],
     outlet: Outlet,
@@ -48,14 +47,14 @@ pub(super) struct Turns {
     is_ending: bool,
 }
 
-/// Where datagrams leave.
+/// The sending side of the socket.
 struct Outlet {
     socket: Arc<dyn AsyncUdpSocket>,
     room: Pin<Box<dyn UdpPoller>>,
     buffer: Vec<u8>,
-    /// What is in the buffer, until the socket has taken it.
+    /// The buffered datagrams, until the socket accepts them.
     unsent: Option<Transmit>,
-    /// Whether the socket has refused it.
+    /// Whether the socket's send buffer is full.
     is_full: bool,
 }
 
@@ -81,7 +80,7 @@ impl Turns {
         }
     }
 
-    /// Takes one turn. Ready behind [`Order::End`], when no connection is left; or if the socket is of no use.
+    /// Runs one turn. Ready once no connection is left after [`Order::End`], or if the socket fails.
     pub(super) fn take(&mut self, context: &mut Context<'_>) -> Poll<()> {
         match self.turn(context) {
             Ok(_) if self.is_ending && self.endpoint.open_connections() == 0 => return Poll::Ready(()),
@@ -95,7 +94,7 @@ impl Turns {
         Poll::Pending
     }
 
-    /// Returns whether there is more to do at once. If not, whatever brings more wakes the task.
+    /// Returns whether more work is ready. If not, new work wakes the task.
     fn turn(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let now = tokio::time::Instant::now().into_std();
         self.obey(context, now);
@@ -144,7 +143,7 @@ impl Turns {
         self.taken = taken;
     }
 
-    /// Apart, because a connection passes through its stack, which would be pages more for each turn to touch.
+    /// Kept separate: a connection passes through this stack frame, which would add pages for every turn to touch.
     #[inline(never)]
     fn connect(&mut self, line: Arc<Line>, Dial { config, address, name }: Dial, now: Instant) {
         match self.endpoint.connect(now, config, address, &name) {
@@ -158,7 +157,7 @@ impl Turns {
         }
     }
 
-    /// The connection with this handle, which is served in this turn.
+    /// Schedules this connection for the current turn and returns it.
     fn list(&mut self, handle: ConnectionHandle) -> Option<&mut Peer> {
         let peer = self.peers[handle.0].as_deref_mut()?;
         if !mem::replace(&mut peer.is_listed, true) {
@@ -167,12 +166,12 @@ impl Turns {
         Some(peer)
     }
 
-    /// The same for a line, unless its connection is gone.
+    /// Schedules a connection by its shared handle, unless it is gone.
     fn list_line(&mut self, line: &Arc<Line>) -> Option<&mut Peer> {
         self.list(*line.handle.get()?).filter(|peer| Arc::ptr_eq(&peer.line, line))
     }
 
-    /// Receives until the socket is empty or the turn has had its share. Returns whether there may be more.
+    /// Receives until the socket is empty or the turn's budget is spent. Returns whether there may be more.
     fn receive(&mut self, context: &mut Context<'_>, now: Instant) -> io::Result<bool> {
         let mut received = mem::take(&mut self.received);
         let mut buffers = received.chunks_exact_mut(RECEIVED_BYTES_MAX);
@@ -183,7 +182,7 @@ impl Turns {
             let count = match self.socket.poll_recv(context, &mut buffers[..left], &mut self.about[..left]) {
                 Poll::Pending => break,
                 Poll::Ready(Ok(count)) => count,
-                // Some systems tell so that an earlier datagram has found nobody.
+                // Some systems report an undeliverable earlier datagram this way.
                 Poll::Ready(Err(error)) if error.kind() == ErrorKind::ConnectionReset => continue,
                 Poll::Ready(Err(error)) => return Err(error),
             };
@@ -197,7 +196,7 @@ impl Turns {
         Ok(left == 0)
     }
 
-    /// Takes datagrams of one sender that the kernel has put together.
+    /// Handles datagrams from one sender that the kernel has coalesced.
     fn take_datagrams(&mut self, bytes: &[u8], about: &RecvMeta, now: Instant) {
         let ecn = about.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
         // The only copy: datagrams and frames are views of it.
@@ -212,7 +211,7 @@ impl Turns {
                         peer.line.heard.fetch_add(1, Ordering::Relaxed);
                     }
                 }
-                // It belongs to no connection. Without room it is lost, as any datagram may be.
+                // A stateless response. It is dropped if the socket is full, as any datagram may be.
                 Some(DatagramEvent::Response(transmit)) => {
                     drop(self.socket.try_send(&on_the_wire(&transmit, &response)));
                 }
@@ -268,7 +267,7 @@ impl Turns {
         self.deadline = self.deadline.into_iter().chain(deadline).min();
     }
 
-    /// Whether the deadline has come. If not, it wakes the task.
+    /// Whether the deadline has passed. If not, registers a wake-up for it.
     fn is_due(&mut self, context: &mut Context<'_>) -> bool {
         let Some(deadline) = self.deadline.map(tokio::time::Instant::from_std) else { return false };
         if self.timer.deadline() != deadline {
@@ -277,7 +276,7 @@ impl Turns {
         self.timer.as_mut().poll(context).is_ready()
     }
 
-    /// Fails all connections without a word to the other sides.
+    /// Fails all connections without notifying peers.
     fn end_all(&mut self, reason: &str) {
         let ordered = self.orders.end().into_iter().filter_map(|order| match order {
             Order::Connect(line, _) => Some(line),
@@ -296,7 +295,7 @@ impl Drop for Turns {
 }
 
 impl Outlet {
-    /// Sends what a connection has to say, as far as its share of a turn goes. Returns whether there may be more.
+    /// Sends a connection's datagrams, within its budget per turn. Returns whether there may be more.
     fn send(&mut self, context: &mut Context<'_>, peer: &mut Peer, now: Instant) -> io::Result<bool> {
         let datagrams_max = self.socket.max_transmit_segments().min(DATAGRAMS_PER_TRANSMIT);
         for _ in 0..TRANSMITS_PER_TURN {
@@ -313,7 +312,7 @@ impl Outlet {
         Ok(true)
     }
 
-    /// Hands the buffer to the socket. If that has no room, it wakes the task when it has.
+    /// Sends the buffer. If the socket is full, the task is woken when it becomes writable.
     fn flush(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         while let Some(transmit) = &self.unsent {
             if self.is_full && self.room.as_mut().poll_writable(context)?.is_pending() {

@@ -1,4 +1,4 @@
-//! A connection as its users hold it: what they share with the endpoint's task.
+//! The connection handle: state shared between callers and the endpoint task.
 
 use super::commands::{Order, Orders};
 use crate::transport::pending::{Errand, Pending};
@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
     Small,
-    /// For large requests and answers, so that small ones do not wait behind them.
+    /// For large requests and responses, so that they do not block small ones.
     Bulk,
 }
 
@@ -23,18 +23,18 @@ impl Lane {
     pub(super) const ALL: [Lane; 2] = [Lane::Small, Lane::Bulk];
 }
 
-/// A connection, from its handshake on.
+/// A shared handle to a connection, from the start of its handshake.
 pub(crate) struct Line {
     pub(crate) pending: Pending,
     orders: Arc<Orders>,
     pub(super) counters: Arc<Counters>,
-    /// Where the task keeps the connection. When that has ended, the place may be another one's.
+    /// The connection's index in the task. It may be reused after the connection ends.
     pub(super) handle: OnceLock<ConnectionHandle>,
-    /// Whether the handshake is through.
+    /// Whether the handshake is complete.
     pub(super) is_made: AtomicBool,
-    /// How many datagrams have come.
+    /// Datagrams received.
     pub(super) heard: AtomicU64,
-    /// For each lane, whether frames are left that its stream has not taken.
+    /// For each lane, whether its stream has a backlog of frames.
     is_blocked: [AtomicBool; Lane::ALL.len()],
     unblocked: Notify,
 }
@@ -53,13 +53,13 @@ impl Line {
         }
     }
 
-    /// How many datagrams have come.
+    /// Datagrams received.
     pub(crate) fn heard(&self) -> u64 {
         self.heard.load(Ordering::Relaxed)
     }
 
-    /// Waits until a lane takes more, or the connection is gone. If senders do so first, frames do not pile up for a node
-    /// that reads none, however many requests are given up.
+    /// Waits until the lane is writable or the connection is lost. This keeps the frames of abandoned requests from
+    /// piling up for a node that does not read.
     pub(crate) async fn ready(&self, lane: Lane) {
         let must_wait = || self.is_blocked[lane as usize].load(Ordering::Acquire) && !self.pending.is_lost();
         while must_wait() {
@@ -71,26 +71,26 @@ impl Line {
         }
     }
 
-    /// Queues a frame. If it cannot leave, the line is lost or about to be.
+    /// Queues a frame. If it cannot be sent, the connection is lost or about to be.
     pub(crate) fn send(self: &Arc<Line>, lane: Lane, frame: Bytes) {
         self.orders.give(Order::Send(self.clone(), lane, frame));
     }
 
-    /// Runs an errand. It does not wait for its lane, so whoever has errands limits their number.
+    /// Sends an inline request. There is no backpressure, so callers must bound their number.
     pub(crate) fn run(self: &Arc<Line>, errand: Arc<dyn Errand>) {
         if let Some(id) = self.pending.run(&errand) {
             self.orders.give(Order::Run(self.clone(), errand, id));
         }
     }
 
-    /// Gives the connection up.
+    /// Abandons the connection.
     pub(crate) fn lose(self: &Arc<Line>, reason: &(impl Display + ?Sized)) {
         if self.end(reason) {
             self.orders.give(Order::Close(self.clone()));
         }
     }
 
-    /// Fails all that wait, and all to come. Returns whether this was the first time; only its reason counts.
+    /// Fails all pending and future requests. Returns whether this was the first call, whose reason is kept.
     pub(super) fn end(&self, reason: &(impl Display + ?Sized)) -> bool {
         let is_first = self.pending.lose(&reason.to_string());
         if is_first && self.is_made.load(Ordering::Relaxed) {

@@ -1,5 +1,4 @@
-//! A connection as the endpoint's task has it: quinn's protocol machine, and the frames on their way into and out of its
-//! streams.
+//! The endpoint task's side of a connection: quinn's state machine and the frame buffers of its streams.
 
 use super::handle::{Lane, Line};
 use crate::tls;
@@ -21,35 +20,35 @@ pub(super) enum Close {
     Unwanted = 2,
 }
 
-/// The other side of a line.
+/// The task's state for one connection.
 pub(super) struct Peer {
     pub(super) quic: Connection,
     pub(super) line: Arc<Line>,
-    /// Whether it is on the list of those that are served next.
+    /// Whether it is scheduled.
     pub(super) is_listed: bool,
     /// When its next timer is due, as of when it was served last.
     pub(super) deadline: Option<Instant>,
     streams: [Stream; Lane::ALL.len()],
 }
 
-/// What carries a lane.
+/// The QUIC stream of a lane.
 #[derive(Default)]
 struct Stream {
-    /// Known behind the handshake.
+    /// Set after the handshake.
     id: Option<StreamId>,
-    /// Frames that it has not taken yet; of the first one it may have taken a part.
+    /// Unwritten frames; the first may be partly written.
     unwritten: VecDeque<Bytes>,
     cutter: Cutter,
 }
 
-/// Working space for answers, which all connections share.
+/// Scratch buffers for responses, shared by all connections.
 #[derive(Default)]
 pub(super) struct Answers {
     frames: Vec<Frame>,
     told: Told,
 }
 
-/// Why a lane is of no use any more.
+/// Why a lane failed.
 #[derive(Debug, thiserror::Error)]
 enum Broken {
     #[error("the node accepts no QUIC streams")]
@@ -69,14 +68,14 @@ impl Peer {
         self.streams[lane as usize].unwritten.push_back(frame);
     }
 
-    /// Ends the connection, and tells the other side why.
+    /// Closes the connection and sends the peer the reason.
     pub(super) fn close(&mut self, now: Instant, code: Close, reason: &(impl Display + ?Sized)) {
         let told = if matches!(code, Close::Malformed) { reason.to_string() } else { String::new() };
         self.quic.close(now, VarInt::from_u32(code as u32), told.into());
         self.line.end(reason);
     }
 
-    /// Hands the answers that have come to those who wait, and queued frames to their streams.
+    /// Delivers received responses and writes queued frames.
     pub(super) fn exchange(&mut self, now: Instant, answers: &mut Answers) {
         match self.take_events(answers).and_then(|()| self.write()) {
             Ok(()) => {}
@@ -95,7 +94,7 @@ impl Peer {
                 Event::Connected => self.open_lanes()?,
                 Event::Stream(StreamEvent::Readable { id }) => self.take_answers(id, answers)?,
                 Event::ConnectionLost { reason } => drop(self.line.end(&tls::reason(&reason))),
-                // What is unwritten is offered in each turn, so nobody needs to hear of room.
+                // Unwritten frames are retried every turn, so writable events are not needed.
                 _ => {}
             }
         }
@@ -111,7 +110,7 @@ impl Peer {
     }
 
     fn take_answers(&mut self, id: StreamId, answers: &mut Answers) -> Result<(), Broken> {
-        // The frames before a fault are whole, and count.
+        // Frames before an error are intact and still delivered.
         let read = self.read(id, &mut answers.frames);
         let late = self.line.pending.answer(answers.frames.drain(..), &mut answers.told);
         if late > 0 {
@@ -125,7 +124,7 @@ impl Peer {
             return Ok(());
         };
         let mut receiving = self.quic.recv_stream(id);
-        // When these are dropped, the node is given new room.
+        // Dropping these grants the node flow-control credit.
         let mut chunks = receiving.read(true).map_err(|_| Broken::Ended)?;
         loop {
             match chunks.next(usize::MAX) {
@@ -139,7 +138,7 @@ impl Peer {
     fn write(&mut self) -> Result<(), Broken> {
         for (lane, Stream { id, unwritten, .. }) in Lane::ALL.into_iter().zip(&mut self.streams) {
             let Some(id) = id.filter(|_| !unwritten.is_empty()) else { continue };
-            // A stream that has taken a part only is asked again: its refusal makes it ask the node for room.
+            // Write again after a partial write: being blocked makes the stream request credit from the node.
             while !unwritten.is_empty() {
                 match self.quic.send_stream(id).write_chunks(unwritten.as_mut_slices().0) {
                     Ok(written) => drop(unwritten.drain(..written.chunks)),

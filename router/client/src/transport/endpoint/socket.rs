@@ -1,8 +1,8 @@
 //! The client's UDP socket.
 //!
-//! quinn's own socket for tokio makes two calls of the system too many for each request. It is told whenever a datagram has
-//! left, although it hardly ever waits for room. And it reads until it is told that nothing is there, although a batch that
-//! is not full says so already.
+//! quinn's tokio socket makes two unnecessary system calls per request. It is notified after every send, although it
+//! rarely waits for writability. And it reads until the socket would block, although a partial batch already shows that
+//! it is empty.
 
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
@@ -15,20 +15,20 @@ use std::task::{Context, Poll, ready};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// A socket of which the runtime only hears that something has arrived.
+/// A socket registered with the runtime for readability only.
 #[derive(Debug)]
 pub(super) struct Socket {
     watched: AsyncFd<UdpSocket>,
     state: UdpSocketState,
 }
 
-/// Lets somebody who has found the socket full wait until it has room again.
+/// Waits for a full socket to become writable.
 #[derive(Debug)]
 struct Room {
     socket: Arc<Socket>,
-    /// A second descriptor of the socket, for as long as somebody waits.
+    /// A duplicate descriptor, held only while waiting.
     awaited: Option<AsyncFd<UdpSocket>>,
-    /// Whether there was no descriptor to spare. Then the wait is over when other tasks have had their turn.
+    /// Set if no descriptor was available; the wait is then a single yield.
     has_yielded: bool,
 }
 
@@ -40,7 +40,7 @@ fn watch(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSocket>
 impl Socket {
     /// Must be called in a runtime.
     pub(super) fn new(socket: UdpSocket) -> io::Result<Socket> {
-        // From here on no call of it blocks.
+        // This makes the socket non-blocking.
         let state = UdpSocketState::new((&socket).into())?;
         Ok(Socket { watched: watch(socket, Interest::READABLE)?, state })
     }
@@ -52,7 +52,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        // Of all errors only the lack of room comes back. After any other one the datagram counts as lost.
+        // Only a full buffer is reported. After any other error the datagram counts as lost.
         self.state.send(self.watched.get_ref().into(), transmit)
     }
 

@@ -44,7 +44,7 @@ impl Server {
         (self.dial(from), self.endpoint.accept().await.unwrap().await.unwrap())
     }
 
-    /// A connection on which each request is its own answer.
+    /// A connection that echoes each request.
     async fn echoing(&self, from: &Endpoint) -> Arc<Line> {
         let (line, other) = self.connect(from).await;
         tokio::spawn(async move {
@@ -70,7 +70,7 @@ fn request(id: u64, body: &[u8]) -> Bytes {
     bytes.into()
 }
 
-/// The body of the answer.
+/// Sends a request and returns the response body.
 async fn ask(line: &Arc<Line>, lane: Lane, body: &[u8]) -> Result<Vec<u8>, Lost> {
     let waiter = line.pending.wait()?;
     line.ready(lane).await;
@@ -82,7 +82,7 @@ fn is_ready(line: &Line, lane: Lane) -> bool {
     pin!(line.ready(lane)).poll(&mut Context::from_waker(Waker::noop())).is_ready()
 }
 
-/// A socket that loses what it is handed first and now and then, and has no room every third time.
+/// A socket that drops its first and occasional later sends, and is full every third time.
 #[derive(Debug)]
 struct Poor {
     socket: Arc<dyn AsyncUdpSocket>,
@@ -170,7 +170,7 @@ async fn a_line_that_has_ended_does_not_disturb_the_one_in_its_place() {
     let (server, endpoint) = (Server::start(), endpoint());
     let old = server.echoing(&endpoint).await;
     old.lose("given up");
-    // The task lets go of it when the other side has had time to hear of it.
+    // The task releases it after the drain period.
     while Arc::strong_count(&old) > 1 {
         yield_now().await;
     }

@@ -1,4 +1,4 @@
-//! Indexes that a restored table keeps: those of the table that it comes from, or some of them.
+//! The indexes that a restored table keeps: all or some of its source's.
 
 use super::keys::{GLOBAL_KEY_ELEMENTS_MAX, KEY_ELEMENTS_MAX};
 use super::{AskedIndex, Element};
@@ -8,7 +8,7 @@ use evenkeel_model::KeyAttribute;
 use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus, LocalIndex};
 use evenkeel_model::catalogue::{TableRow, Throughput};
 
-/// Notes what is wrong with each index by itself.
+/// Records violations in each index.
 pub fn check_kept(
     constraints: &mut Constraints,
     global: Option<&[AskedIndex]>,
@@ -24,10 +24,10 @@ pub fn check_kept(
     }
 }
 
-/// The local indexes that a table keeps, under the names that are asked for.
+/// The local indexes to keep, under the requested names.
 ///
 /// # Errors
-/// One that the other table does not have, and lists that lack one: its rows come with the items.
+/// If the source lacks an index, or the list omits one: local index rows are restored with the items.
 pub fn kept_local(asked: Option<&[AskedIndex]>, source: &TableRow) -> Result<Vec<LocalIndex>, ApiError> {
     let Some(asked) = asked else { return Ok(source.duties.local.clone()) };
     let mut kept: Vec<LocalIndex> = Vec::with_capacity(asked.len());
@@ -50,10 +50,10 @@ pub fn kept_local(asked: Option<&[AskedIndex]>, source: &TableRow) -> Result<Vec
     }
 }
 
-/// The global indexes that a table with this throughput keeps, under the names that are asked for.
+/// The global indexes to keep, under the requested names, for a table with this throughput.
 ///
 /// # Errors
-/// One that the other table does not have, and throughput that is not the table's.
+/// If the source lacks an index, or its throughput differs from the table's.
 pub fn kept_global(
     asked: Option<&[AskedIndex]>,
     source: &TableRow,

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 /// Elements in the key schema of a table or of a local index, at most.
 pub const KEY_ELEMENTS_MAX: usize = 2;
-/// The same of a global index.
+/// Maximum elements in a global index's key schema.
 pub const GLOBAL_KEY_ELEMENTS_MAX: usize = 2 * INDEX_KEY_ATTRIBUTES_MAX;
 
 const FIRST_IS_NOT_HASH: &str = "Invalid KeySchema: The first KeySchemaElement is not a HASH key type";
@@ -51,7 +51,7 @@ impl Element {
     }
 }
 
-/// Notes what is wrong with each definition by itself.
+/// Records violations in each definition.
 pub fn check_definitions(constraints: &mut Constraints, list: &[Definition]) {
     for (index, definition) in list.iter().enumerate() {
         let member = |field: &str| format!("attributeDefinitions.{}.member.{field}", index + 1);
@@ -61,7 +61,7 @@ pub fn check_definitions(constraints: &mut Constraints, list: &[Definition]) {
     }
 }
 
-/// Notes what is wrong with a key schema and each of its elements by itself; `path` is where it stands.
+/// Records violations in a key schema and its elements; `path` locates it in the request.
 pub fn check_elements(constraints: &mut Constraints, path: &str, most: usize, list: Option<&[Element]>) {
     let Some(list) = constraints.required(path, list) else { return };
     if list.is_empty() {
@@ -78,7 +78,7 @@ pub fn check_elements(constraints: &mut Constraints, path: &str, most: usize, li
         };
         let printed = list.iter().map(each).collect::<Vec<_>>().join(", ");
         let limit = format!("Member must have length less than or equal to {most}");
-        // The service does not say of which index it is.
+        // DynamoDB does not name the index.
         constraints.broken(&format!("'[{printed}]'"), "keySchema", &limit);
     }
     for (index, element) in list.iter().enumerate() {
@@ -94,7 +94,7 @@ pub fn check_elements(constraints: &mut Constraints, path: &str, most: usize, li
     }
 }
 
-/// Names as texts list them.
+/// Formats names for an error message.
 fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
     names.collect::<Vec<_>>().join(", ")
 }
@@ -120,7 +120,7 @@ fn defined(elements: &[Element], definitions: &[Definition]) -> Result<Vec<KeyAt
 /// The key of a table.
 ///
 /// # Errors
-/// DynamoDB's texts for elements that are no such key.
+/// DynamoDB's messages for an invalid key schema.
 pub fn table_key(elements: &[Element], definitions: &[Definition]) -> Result<KeySchema, ApiError> {
     if !elements[0].is_hash() {
         return Err(ApiError::validation(FIRST_IS_NOT_HASH));
@@ -142,7 +142,7 @@ pub fn table_key(elements: &[Element], definitions: &[Definition]) -> Result<Key
 /// The sort key of a local index; its partition key must be that of the table.
 ///
 /// # Errors
-/// DynamoDB's texts for elements that are no such key.
+/// DynamoDB's messages for an invalid key schema.
 pub fn local_key(
     index: &str,
     elements: &[Element],
@@ -175,7 +175,7 @@ pub fn local_key(
 /// The key of a global index.
 ///
 /// # Errors
-/// DynamoDB's texts for elements that are no such key.
+/// DynamoDB's messages for an invalid key schema.
 pub fn global_key(elements: &[Element], definitions: &[Definition]) -> Result<IndexKey, ApiError> {
     if !elements[0].is_hash() {
         return Err(ApiError::validation(FIRST_IS_NOT_HASH));
@@ -206,10 +206,10 @@ pub fn global_key(elements: &[Element], definitions: &[Definition]) -> Result<In
     Ok(IndexKey { partition, sort })
 }
 
-/// Checks that each definition is of an attribute in a key; `keys` are the names of all that are, with an index.
+/// Checks that every defined attribute is used in a key; `keys` includes those of indexes.
 ///
 /// # Errors
-/// DynamoDB's texts, which differ for tables without indexes.
+/// DynamoDB's messages, which differ for tables without indexes.
 pub fn check_used<'a>(
     definitions: &[Definition],
     keys: impl Iterator<Item = &'a str>,

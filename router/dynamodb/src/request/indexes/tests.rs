@@ -1,4 +1,4 @@
-//! Requests for tables with indexes, and the texts for those that do not fit together.
+//! Tests of index requests and their validation errors.
 
 use crate::ErrorKind;
 use crate::key::indexed_table;
@@ -30,7 +30,7 @@ fn index(name: &str, words: &str, projection: &str) -> String {
 
 const ALL: &str = r#"{"ProjectionType":"ALL"}"#;
 
-/// What becomes of a request for a table on demand with this key, whose indexes are given as JSON.
+/// Parses a request for an on-demand table with this key and these indexes in JSON.
 fn create(key: &str, defined: &str, local: &[String], global: &[String]) -> Result<CreateTable, String> {
     let list = |name: &str, list: &[String]| match list.is_empty() {
         true => String::new(),
@@ -59,7 +59,7 @@ fn a_table_is_made_with_the_indexes_that_it_is_asked_for() {
     assert_eq!((duties.global[0].key.partition.len(), duties.global[0].key.sort.len()), (2, 1));
 }
 
-/// The fault of a key schema with more than `most` elements.
+/// The error for a key schema with more than `most` elements.
 fn long(words: &str, most: usize) -> String {
     let elements = words.split(", ").map(|element| {
         let (name, kind) = element.split_once(' ').unwrap();

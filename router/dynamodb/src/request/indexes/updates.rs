@@ -23,36 +23,36 @@ pub struct IndexUpdateJson {
     delete: Option<AskedIndex>,
 }
 
-/// What a request does about one global index.
+/// An update of one global index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IndexUpdate {
-    /// It is made, with this throughput.
+    /// Creates the index with this throughput.
     Create(Box<GlobalIndex>, Option<Throughput>),
-    /// The one of this name gets other throughput.
+    /// Changes the named index's throughput.
     Update(String, Option<Throughput>),
-    /// The one of this name is deleted.
+    /// Deletes the named index.
     Delete(String),
 }
 
-/// What becomes of the global indexes of a table that is known.
+/// Global index changes, resolved against a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexChanges {
-    /// The one that is made.
+    /// The index to create.
     pub create: Option<GlobalIndex>,
-    /// The name of the one that is deleted.
+    /// The name of the index to delete.
     pub delete: Option<String>,
-    /// Provisioned throughput by the names of indexes, or nothing for on demand.
+    /// Provisioned throughput by the names of indexes, or `None` for on demand.
     pub throughputs: Vec<(String, Option<Throughput>)>,
 }
 
-/// The answer to a request to make or delete an index while one is being made or deleted.
+/// The error when another index is already being created or deleted.
 pub fn index_under_way() -> ApiError {
     let text =
         "Subscriber limit exceeded: Only 1 online index can be created or deleted simultaneously per table";
     ApiError::new(ErrorKind::LimitExceeded, text)
 }
 
-/// Notes what is wrong with each update by itself.
+/// Records violations in each update.
 pub fn check_updates(constraints: &mut Constraints, list: &[IndexUpdateJson]) {
     for (at, IndexUpdateJson { create, update, delete }) in list.iter().enumerate() {
         let path = |member: &str| format!("globalSecondaryIndexUpdates.{}.member.{member}", at + 1);
@@ -73,8 +73,8 @@ pub fn check_updates(constraints: &mut Constraints, list: &[IndexUpdateJson]) {
 /// The updates of a list. `definitions` are those of attributes in the keys of new indexes.
 ///
 /// # Errors
-/// DynamoDB's texts for elements that do not do exactly one thing, for indexes that no table can have, and for more than may
-/// be done at once.
+/// DynamoDB's messages for elements that do not do exactly one thing, for indexes that no table can have, and for more
+/// than may be done at once.
 pub fn read_updates(
     list: Vec<IndexUpdateJson>,
     definitions: Option<&[Definition]>,
@@ -124,7 +124,7 @@ pub struct Changed<'a> {
     pub row: &'a TableRow,
     /// Provisioned throughput of its global indexes before the request, in their order.
     pub throughputs: &'a [Option<Throughput>],
-    /// Whether its use will be paid for by provisioned throughput.
+    /// Whether its billing mode will be provisioned.
     pub will_be_provisioned: bool,
 }
 
@@ -141,7 +141,7 @@ impl Changed<'_> {
     /// What the updates change.
     ///
     /// # Errors
-    /// DynamoDB's texts for updates that do not suit the table.
+    /// DynamoDB's messages for updates that do not match the table.
     pub fn changes(&self, updates: &[IndexUpdate]) -> Result<IndexChanges, ApiError> {
         let mut changes = IndexChanges::default();
         for update in updates {
@@ -172,7 +172,7 @@ impl Changed<'_> {
         Ok(changes)
     }
 
-    /// The place of a global index.
+    /// The position of a global index.
     fn find(&self, name: &str, what: &str) -> Result<usize, ApiError> {
         let place = self.row.duties.global.iter().position(|index| index.name == name);
         place.ok_or_else(|| match Index::named(self.row, name) {
@@ -186,7 +186,7 @@ impl Changed<'_> {
         })
     }
 
-    /// Checks that no index but this one is being made or deleted.
+    /// Checks that no other index is being created or deleted.
     fn check_idle(&self, except: Option<&GlobalIndex>) -> Result<(), ApiError> {
         let is_busy = |index: &GlobalIndex| index.status != IndexStatus::Active && Some(index) != except;
         match self.row.duties.global.iter().any(is_busy) {
@@ -219,7 +219,7 @@ impl Changed<'_> {
         check_projected(&duties.local, &[&duties.global[..], slice::from_ref(index)].concat())
     }
 
-    /// The throughput of an index, if it fits how the table will be paid for.
+    /// An index's throughput, if it matches the table's new billing mode.
     fn throughput(&self, name: &str, asked: Option<Throughput>) -> Result<Option<Throughput>, ApiError> {
         match (self.will_be_provisioned, asked) {
             (true, None) => Err(ApiError::invalid_values(format_args!(
@@ -232,7 +232,7 @@ impl Changed<'_> {
         }
     }
 
-    /// Has all indexes paid for like the table, if that changes.
+    /// Applies a change of billing mode to all indexes.
     fn follow(&self, changes: &mut IndexChanges) -> Result<(), ApiError> {
         if self.will_be_provisioned == self.row.throughput.is_some() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Iterators: all that is known of a reader goes to the client and back.
+//! Shard iterators. All reader state is in the iterator, which the client holds.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -7,34 +7,34 @@ use evenkeel_model::{PartitionId, Slot, TableId};
 
 /// For how long an iterator can be used.
 const ITERATOR_MS_MAX: u64 = 15 * 60 * 1000;
-/// With this begins the encoding of an iterator.
+/// The version byte that starts an encoded iterator.
 const ITERATOR_VERSION: u8 = 1;
 
-/// A place in a shard, as it goes to the client and back.
+/// A position in a stream shard, held by the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardIterator {
     /// The name of the table.
     pub table: String,
-    /// The table that had this name.
+    /// The table's ID, to detect recreation.
     pub id: TableId,
     /// The version of the table's row that switched the stream on.
     pub stream: u64,
-    /// The partition that has made the records.
+    /// The partition that wrote the records.
     pub partition: PartitionId,
     /// The slot that ends the shard, if it has ended.
     pub ends: Option<Slot>,
     /// The lower bound of the partition that keeps the records.
     pub lower: Vec<u8>,
-    /// The first record wanted.
+    /// The first record to read.
     pub from: Turn,
-    /// Whether exactly this record is wanted, and not what is left behind it.
+    /// Whether exactly this record is required, as opposed to the next retained one.
     pub is_exact: bool,
     /// When the iterator was made, in milliseconds since the Unix epoch.
     pub made_ms: u64,
 }
 
 impl ShardIterator {
-    /// The text that the client gets.
+    /// Encodes the iterator for the client.
     pub fn encode(&self) -> String {
         let name_bytes = u8::try_from(self.table.len()).expect("names of tables are shorter");
         let ends = self.ends.map_or(u64::MAX, |slot| slot.0);
@@ -48,7 +48,7 @@ impl ShardIterator {
         STANDARD.encode(bytes)
     }
 
-    /// The iterator in such a text, if it is one.
+    /// Decodes an iterator.
     pub(super) fn decode(text: &str) -> Option<ShardIterator> {
         let bytes = STANDARD.decode(text).ok()?;
         let (&[version, is_exact, name_bytes], mut rest) = bytes.split_first_chunk()?;

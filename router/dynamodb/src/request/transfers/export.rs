@@ -9,43 +9,43 @@ use crate::table_name::TableName;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-/// Least characters of what the names of all files begin with.
+/// Minimum prefix length.
 const PREFIX_CHARACTERS_MIN: usize = 3;
-/// Most bytes of it: there must be room for the rest of their names.
+/// Maximum prefix bytes, leaving space for the rest of each object name.
 const PREFIX_BYTES_MAX: usize = 948;
 
 /// How exported items are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExportFormat {
-    /// A JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// Amazon Ion, a struct a line.
+    /// Amazon Ion, one struct per line.
     Ion,
 }
 
-/// What an incremental export is about.
+/// The period of an incremental export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Period {
     /// When it begins, in milliseconds since the Unix epoch.
     pub from_ms: i64,
-    /// The first moment behind it; nothing for now.
+    /// The exclusive end; `None` for now.
     pub to_ms: Option<i64>,
-    /// Whether items are shown as they were before, too.
+    /// Whether to include old images.
     pub has_old: bool,
 }
 
-/// Writes what a table held at a time to files, or what has changed.
+/// Exports a table as of a point in time, or its changes over a period.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExportTable {
     /// The table.
     pub table: TableName,
-    /// The time, in milliseconds since the Unix epoch; nothing for now.
+    /// The time, in milliseconds since the Unix epoch; `None` for now.
     pub at_ms: Option<i64>,
-    /// Of an incremental export.
+    /// Set for an incremental export.
     pub period: Option<Period>,
     /// The bucket.
     pub bucket: String,
-    /// What the names of all files begin with.
+    /// The object key prefix.
     pub prefix: Option<String>,
     /// How items are written.
     pub format: ExportFormat,
@@ -111,7 +111,7 @@ impl ExportTable {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; the texts are DynamoDB's.
+    /// See [`decode`]; the messages are DynamoDB's.
     pub fn parse(body: &[u8]) -> Outcome<ExportTable> {
         let json: ExportJson = decode(body)?;
         let mut constraints = Constraints::default();

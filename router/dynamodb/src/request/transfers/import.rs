@@ -10,32 +10,32 @@ use serde_json::Value;
 /// Delimiters of CSV.
 const DELIMITERS: &str = ",;:|\t ";
 
-/// What files of items are written in.
+/// The input file format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImportFormat {
     /// DynamoDB's JSON.
     Json,
     /// Amazon Ion.
     Ion,
-    /// Rows of cells.
+    /// CSV.
     Csv {
-        /// What stands between cells.
+        /// The cell delimiter.
         delimiter: u8,
-        /// The names of the columns; without them they stand in the first row.
+        /// The column names; if `None`, the first row has them.
         header: Option<Vec<String>>,
     },
 }
 
-/// Makes a table of files.
+/// Creates a table from files.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ImportTable {
     /// The table.
     pub table: CreateTable,
     /// The bucket with the files.
     pub bucket: String,
-    /// What their names begin with.
+    /// Their key prefix.
     pub prefix: String,
-    /// What they are written in.
+    /// Their format.
     pub format: ImportFormat,
     /// The request.
     pub asked: Asked,
@@ -85,7 +85,7 @@ impl ImportTable {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; the texts are DynamoDB's.
+    /// See [`decode`]; the messages are DynamoDB's.
     pub fn parse(body: &[u8]) -> Outcome<ImportTable> {
         let json: ImportJson = decode(body)?;
         let mut constraints = Constraints::default();

@@ -1,7 +1,6 @@
-//! Pages of tables and of their indexes.
+//! Page reads of tables and indexes.
 //!
-//! A local index stands beside the items of its table, in the same partitions. A global one has a table of its own, which is
-//! hidden: it is opened and read like any other.
+//! A local index is stored in its table's partitions. A global index is a hidden table, opened and read like any other.
 
 use crate::answer::{Answer, malformed};
 use crate::beside::sized;
@@ -42,7 +41,7 @@ pub async fn read_page(
             let reading = pin!(opened.client.range_encoded(&opened.table, &request));
             charged(call, &opened.table, asked, reading, ItemPage::scanned_bytes).await?
         }
-        // In memory of their own, because most requests read tables.
+        // Boxed, because most requests read tables.
         Some(Index::Global(index)) => Box::pin(read_global(call, opened, index, asked, &request)).await?,
         Some(Index::Local(index)) => {
             let table = &opened.table;
@@ -86,13 +85,12 @@ fn item_sizes(page: &ItemPage) -> impl Iterator<Item = u64> {
     page.rows().map(|(_, item)| stored_item_bytes(item))
 }
 
-/// What was read of a local index for a page of whole items. Those that a filter has dropped count as part of it.
+/// The local index bytes read for a page of full items, including filtered-out ones.
 fn bytes_of_rows(page: &ItemPage) -> u64 {
     page.scanned_bytes().saturating_sub(item_sizes(page).sum())
 }
 
-/// Bytes that cost as much as a page of a local index together with the items that were fetched for it: each is rounded by
-/// itself.
+/// The chargeable bytes of a local index page and its fetched items, each rounded up separately.
 fn bytes_with_items(page: &ItemPage) -> u64 {
     let all = item_sizes(page).chain([bytes_of_rows(page)]);
     all.map(|bytes| bytes.max(1).next_multiple_of(READ_UNIT_BYTES)).sum()
@@ -111,7 +109,7 @@ async fn read_global(
         ErrorKind::ResourceNotFound => no_such_index(&index.name),
         _ => error,
     })?;
-    // An index that was made anew under its name may have another key.
+    // A recreated index may have another key schema.
     if table.id != index.table {
         return Err(no_such_index(&index.name));
     }
@@ -119,7 +117,7 @@ async fn read_global(
     charged(call, &table, asked, reading, ItemPage::scanned_bytes).await
 }
 
-/// The answer to Query and Scan.
+/// The response to Query and Scan.
 pub async fn answer(asked: ReadPage, found: PageFound) -> Result<Answer, ApiError> {
     let found_bytes = usize::try_from(found.page.scanned_bytes()).unwrap_or(usize::MAX);
     let answer = move || {

@@ -1,4 +1,4 @@
-//! Backups, exports and imports, on a cluster in memory of which one table is in an archive.
+//! Backups, exports and imports, on an in-memory cluster of which one table is in an archive.
 
 use super::{carried_out, throughput};
 use crate::archive::{Archive, now_ms};
@@ -27,26 +27,26 @@ use tokio::sync::watch;
 
 const SHIPS: [(&str, &str); 3] = [("Aurora", "Hull"), ("Meteor", "Oslo"), ("Zephyr", "Bergen")];
 
-/// A router, and what is behind it.
+/// A router with its cluster and archive.
 struct World {
     client: Client,
     archive: Archive,
     throughput: Throughput,
     cluster: Cluster,
-    /// As of when the archive has the table, in milliseconds since the Unix epoch.
+    /// The time of the archived table, in Unix milliseconds.
     at_ms: u64,
-    /// What the router is stopped by.
+    /// The router's stop signal.
     _stop: watch::Sender<bool>,
     _directory: TempDir,
 }
 
 impl World {
-    /// A cluster with the table `ships`, which can be restored to any second. Its items are in the archive only.
+    /// A cluster with point-in-time recovery on the table `ships`, whose items exist only in the archive.
     async fn start() -> World {
         World::start_busy(0).await
     }
 
-    /// The same, but the archive gets the table only when it was asked so many times more.
+    /// The same, but the table is archived only after this many rejections.
     async fn start_busy(refusals: u32) -> World {
         let directory = tempfile::tempdir().unwrap();
         let url = |folder: &str| format!("file://{}/{folder}", directory.path().display());
@@ -103,7 +103,7 @@ impl World {
         serde_json::from_str(&answer).unwrap()
     }
 
-    /// Asks until an export or import is over; yields its description.
+    /// Polls until an export or import ends, and returns its description.
     async fn until_over(&self, operation: Operation, body: &Value, [name, status]: [&str; 2]) -> Value {
         loop {
             let description = self.ask(operation, body.clone()).await[name].take();
@@ -144,7 +144,7 @@ async fn backups_are_found_until_they_are_deleted() {
         let details = &made["BackupDetails"];
         assert_eq!((&details["BackupName"], &details["BackupStatus"]), (&json!(name), &json!("AVAILABLE")));
         arns.push(details["BackupArn"].clone());
-        // Those of one millisecond are in no order.
+        // IDs from the same millisecond are unordered.
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
     let page = world.ask(Operation::ListBackups, json!({ "TableName": "ships", "Limit": 1 })).await;
@@ -190,7 +190,7 @@ async fn an_incomplete_archive_rejects_backups_and_restores_with_the_reason() {
 
 #[tokio::test]
 async fn a_backup_waits_until_the_archive_has_the_table() {
-    // More than the client tries again by itself.
+    // More than the client's own retries.
     let world = World::start_busy(12).await;
     let create = json!({ "TableName": "ships", "BackupName": "first" });
     let made = world.ask(Operation::CreateBackup, create).await;

@@ -1,4 +1,5 @@
-//! What the writes of a transaction use of indexes: as much as they would alone. That shows in the items before and after.
+//! Index capacity consumed by transactional writes. It equals that of single writes, and is computed from the old and
+//! new items.
 
 use crate::beside::sized;
 use crate::operations::items::wanted_for;
@@ -11,13 +12,13 @@ use evenkeel_model::item::Wanted;
 use evenkeel_model::{ItemView, encode_item};
 use std::sync::Arc;
 
-/// Whether the items before have to be told, so that the answer can say what writes of a table have used.
+/// Whether the old items are needed to report a table's consumed capacity.
 pub(super) fn needs_old(capacity: Capacity, table: &TableRow) -> bool {
     wanted_for(capacity, table) == Wanted::Item
 }
 
-/// What each action has used of indexes, if the answer says that of any. `old` are the items before; `body_bytes` is the size
-/// of the request.
+/// Each action's consumed index capacity, if the response reports it. `old` are the old items; `body_bytes` is the
+/// request size.
 pub(super) async fn used_of_indexes(
     capacity: Capacity,
     actions: &Arc<[Transact]>,
@@ -53,7 +54,7 @@ fn used_by(capacity: Capacity, action: &Transact, old: Option<&[u8]>) -> Capacit
     CapacityParts { table: 0, ..CapacityParts::of_write(&action.table, 0, old, new) }
 }
 
-/// What an update has made of an item, as the partition did.
+/// Recomputes an update's result, as the partition did.
 fn made_by(program: &[u8], key_item: &[u8], old: Option<&[u8]>) -> Option<Vec<u8>> {
     let old = old.map(ItemView::parse).transpose().ok()?;
     let key_item = ItemView::parse(key_item).ok()?;

@@ -6,7 +6,7 @@ use evenkeel_host::{ObjectError, Objects, Stored};
 use evenkeel_transfer::input::manifest::{self, DataFile, FILES, NAMES, STARTED};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Files of one import, as many as DynamoDB takes.
+/// Maximum files per import, as in DynamoDB.
 const FILES_MAX: usize = 50_000;
 
 /// What lies under a prefix.
@@ -112,7 +112,7 @@ async fn list(bucket: &impl Objects, prefix: &str) -> Result<Vec<Stored>, Failur
             let text = format!("More than {FILES_MAX} files have names that begin with '{prefix}'");
             return Err(failure("TooManyFiles", text));
         }
-        // Names come in order, so none of interest is behind the first one that sorts behind the prefix.
+        // Names are sorted, so stop at the first one past the prefix.
         let is_inside = |last: &String| last.as_str() < prefix || last.starts_with(prefix);
         match last.filter(|last| listed.more && is_inside(last)) {
             Some(last) => after = last,

@@ -1,4 +1,4 @@
-//! Streams of Ion, and what their records do to a table with the key `pk` (S).
+//! Tests of Ion streams against a table with the key `pk` (S).
 
 use super::*;
 use crate::convert::Change;

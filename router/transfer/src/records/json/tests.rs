@@ -1,4 +1,4 @@
-//! Texts, and the values found in them: their lines, and what each is.
+//! Tests of JSON value splitting and line numbers.
 
 use super::*;
 
@@ -40,7 +40,7 @@ fn values_come_one_by_one_however_they_are_laid_out() {
         (format!("\r\n{a}\r\n\r\n{b}"), texts([(2, a), (4, b)])),
         (format!("{a}{b} {a}"), texts([(1, a), (1, b), (1, a)])),
         (format!("{a},\n{b},\n"), texts([(1, a), (2, b)])),
-        // Files with a byte order mark each, one behind the other.
+        // Concatenated files, each with a byte order mark.
         (format!("{a}\n\u{feff}{b}\n"), texts([(1, a), (2, b)])),
         (format!("{a}\u{feff}[{b}]\u{feff}"), texts([(1, a), (1, b)])),
         (format!("{pretty}\n{pretty}{b}"), texts([(1, pretty), (4, pretty), (6, b)])),

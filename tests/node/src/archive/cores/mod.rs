@@ -120,7 +120,7 @@ fn what_a_member_knew_that_was_replaced_is_not_lost() {
     world.until("that it comes in", |_| partition.redirect().members.seats().any(|seat| seat == add));
     world.run(world.core(gone).shard.drop_partition(ID, GENERATION, Some(seat(gone).member))).unwrap();
     drop(partition);
-    // Only the dropped one and the new one are there when the store is.
+    // Only the dropped replica and the new one are up when the store returns.
     world.crash(leader);
     world.fail_half();
     world.write_all("late");
@@ -148,7 +148,7 @@ fn every_partition_can_be_had_as_of_a_second_even_if_nobody_writes_to_it() {
     assert!(matches!(refused, Err(Unfinished::NotLeader(_))), "{refused:?}");
 }
 
-/// A partition that begins with content on the second core.
+/// A partition restored on the second core.
 const NEW: PartitionId = PartitionId(50);
 
 /// Its row. It has the keys from 25 on.
@@ -209,7 +209,7 @@ fn an_archive_that_has_lost_an_object_begins_anew_and_names_the_gap() {
     let logs: Vec<_> =
         world.store.names().into_iter().filter(|name| name.starts_with(&folder(ID).logs())).collect();
     assert!(logs.iter().all(|name| world.store.lose(name)) && !logs.is_empty());
-    // It is noticed when copies are held against the archive.
+    // Verifying the replicas against the archive detects it.
     world.write_all("late");
     world.until("that it is noticed", |world| {
         world.write(11, "a mark is made only if somebody writes");
@@ -223,7 +223,7 @@ fn an_archive_that_has_lost_an_object_begins_anew_and_names_the_gap() {
     assert!(matches!(cut(early, false), Err(Unfinished::Failed(_))));
     assert!(matches!(cut(early, true), Err(Unfinished::UnderWay(_))), "the next attempt will do");
     assert!(cut(world.now(), true).is_ok());
-    // Whoever wants it all the same need not wait for what never comes.
+    // A restore to that time fails without waiting for data that will never arrive.
     let source = Source { cluster: CLUSTER, table: TABLE, partition: ID, time: early };
     let begin = || archiver.begin_with_content(&new_row(), &source);
     world.until("that it is given up", |_| matches!(begin(), Err(Unfinished::Failed(_))));

@@ -1,4 +1,4 @@
-//! The times that an archive claims to hold: cuts, watermarks and the reported lag.
+//! The times that an archive claims to hold: restore points, watermarks and the reported lag.
 
 use super::world::*;
 use evenkeel_archive::names::GapName;
@@ -50,7 +50,7 @@ fn a_cut_waits_for_the_transactions_that_are_open_at_its_time() {
         let mut world = reliable_world();
         let time = prepare(&world, 12);
         world.pass(SECOND);
-        // Prepared after the cut, so it may stay open.
+        // Prepared after the restore point, so it may stay open.
         prepare(&world, 13);
         if changes_leader {
             world.crash(world.owner(12).0);

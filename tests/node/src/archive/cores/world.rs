@@ -1,6 +1,6 @@
-//! Cores with one member each of one group, which keep an archive in a store that fails half of the calls, in virtual time.
+//! One group with a replica per core, archiving to a store that fails half of all calls, in virtual time.
 //!
-//! Disks and the network do their work; those of the partition's tests do not.
+//! Unlike in the partition tests, disks and network are reliable.
 
 pub use crate::harness::{GENERATION, SECOND, TestPartition, TestShard, item, place, seat};
 use crate::harness::{open_engine, small_engine};
@@ -26,7 +26,7 @@ pub type TestArchiver = Archiver<MemoryDisk, TestRuntime>;
 pub const CLUSTER: ClusterId = ClusterId(1);
 pub const TABLE: TableId = TableId(3);
 pub const ID: PartitionId = PartitionId(7);
-/// How long what was written may wait.
+/// The maximum upload delay.
 pub const EVERY: Duration = Duration::from_secs(2);
 /// Three cores have members from the beginning; the fourth one is spare.
 const CORES: usize = 4;
@@ -36,7 +36,7 @@ struct Network {
     shards: RefCell<Vec<Option<Rc<TestShard>>>>,
 }
 
-/// The way out of one core.
+/// One core's outbox.
 struct Link {
     network: Rc<Network>,
     from: Place,
@@ -72,7 +72,7 @@ pub struct World {
 }
 
 impl Drop for World {
-    /// Tasks and cores hold each other.
+    /// Breaks the reference cycle between tasks and cores.
     fn drop(&mut self) {
         self.network.shards.borrow_mut().clear();
         self.cores.clear();
@@ -145,7 +145,7 @@ impl World {
         let referee = ArchiveReferee::new(courier.clone());
         let outbox = Rc::new(Link { network: self.network.clone(), from: place(core) });
         let mut config = CoreConfig::new(place(core), outbox);
-        // Members that are behind soon get a copy of the content.
+        // Lagging members quickly fall back to a snapshot.
         (config.tail_bytes_max, config.read_back_bytes) = (0, 0);
         config.mark_interval_ns = self.mark_interval.as_nanos() as u64;
         config.referee = Some(referee.clone() as Rc<dyn Referee>);
@@ -172,7 +172,7 @@ impl World {
         self.cores[core].as_ref().unwrap()
     }
 
-    /// Runs a future with everything else.
+    /// Runs a future along with all other tasks.
     pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime.block_on(&self.disks[0], future)
     }
@@ -200,7 +200,7 @@ impl World {
         all.filter(|(_, partition)| partition.serves()).collect()
     }
 
-    /// The member that answers for a key.
+    /// The replica that serves a key.
     #[track_caller]
     pub fn owner(&self, key: u8) -> (usize, Rc<TestPartition>) {
         let find =
@@ -209,7 +209,7 @@ impl World {
         find(self).unwrap()
     }
 
-    /// Writes an item, and repeats that until it is answered.
+    /// Writes an item, retrying until it is acknowledged.
     pub fn write(&self, key: u8, text: &str) {
         let item = item(text);
         for _ in 0..600 {
@@ -240,7 +240,7 @@ impl World {
         panic!("it is not split at {key}");
     }
 
-    /// Has the archive get a partition up to a time.
+    /// Archives a partition up to a time.
     pub fn archive_up_to(&self, key: u8, time: Timestamp) -> PartitionId {
         for _ in 0..600 {
             let (core, partition) = self.owner(key);
@@ -255,14 +255,14 @@ impl World {
         panic!("the archive never has it");
     }
 
-    /// What the archive alone gives.
+    /// Rebuilds from the archive alone.
     pub fn rebuild(&self, wanted: &Wanted) -> Result<Rebuilt, RebuildError> {
         let store = Patient::new(self.store.clone(), self.runtime.clone(), CourierLimits::default());
         let scratch = MemoryObjects::new(self.runtime.clone(), 1);
         self.run(rebuild(&store, &scratch, wanted, 1 << 20, async |_| ControlFlow::Continue(())))
     }
 
-    /// What a partition holds: its last entry, and the sum of its items.
+    /// A partition's last entry and content hash.
     fn content(&self, partition: &TestPartition) -> Option<(Position, u128)> {
         let (pinned, at, _) = partition.content().ok()?;
         let page = self.run(pinned.items_from(&[], usize::MAX)).unwrap();
@@ -271,7 +271,7 @@ impl World {
         Some((at, hashes.fold(0, u128::wrapping_add)))
     }
 
-    /// Waits until all that leaders hold comes out of the archive.
+    /// Waits until all leaders' data can be rebuilt from the archive.
     #[track_caller]
     pub fn until_archived(&self) {
         self.until("that somebody owns each key", |world| {
@@ -301,13 +301,13 @@ impl World {
         Timestamp(self.runtime.wall_ns())
     }
 
-    /// How often seconds were lost to the archive.
+    /// The number of gaps in the archive.
     pub fn gap_count(&self) -> u64 {
         self.cores.iter().flatten().map(|core| core.archiver.counts().gaps.get()).sum()
     }
 }
 
-/// All that a partition held.
+/// A rebuild request for an entire partition.
 pub fn wanted(partition: &TestPartition, until: Until) -> Wanted {
     let row = partition.row();
     let (lower, upper) = (row.lower.clone(), row.upper.clone());

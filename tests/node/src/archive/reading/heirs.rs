@@ -1,4 +1,4 @@
-//! What has become of a partition is found by its splits.
+//! A partition's descendants are found by following its splits.
 
 use super::history::{CLUSTER, History, Rig, random_table, whole};
 use evenkeel_archive::{RebuildError, heirs};

@@ -1,4 +1,4 @@
-//! What partitions held, entry by entry, and archives that have some of it.
+//! A per-entry model of partition contents, and archives that hold parts of it.
 
 use bytes::Bytes;
 use evenkeel_archive::Item;
@@ -26,13 +26,13 @@ const SEAT: Seat = Seat {
     kind: MemberKind::Storage,
     place: Place { node: NodeId(0x11), shard: ShardId(0x21) },
 };
-/// The only member of a group, for the last time, as the entry says that ends a partition.
+/// The final single-member membership, as encoded in a split entry.
 const LAST_MEMBERS: [u8; 24] =
     [2, 0, 0, 0, 0xFF, 0xFF, 0xFF, 0xFF, 1, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0x21, 0, 0x11, 0, 0, 0];
 
 pub type Content = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// An entry, and what the partition held behind it.
+/// An entry, and the partition's contents after it.
 #[derive(Clone)]
 pub struct Step {
     pub at: Position,
@@ -41,10 +41,10 @@ pub struct Step {
     pub content: Content,
 }
 
-/// A partition from its beginning on.
+/// A partition's full history.
 pub struct History {
     pub row: PartitionRow,
-    /// The end of what it was split from, and what it began with.
+    /// Its parent's last entry, and its initial contents.
     pub begin: Step,
     pub steps: Vec<Step>,
     /// Whether it was split.
@@ -52,7 +52,7 @@ pub struct History {
 }
 
 impl Step {
-    /// The beginning of everything.
+    /// The empty initial step.
     fn nothing() -> Step {
         let (at, time) = (Position::default(), Timestamp(0));
         Step { at, time, record: Vec::new(), content: Content::new() }
@@ -83,7 +83,7 @@ impl History {
         self.steps.push(step);
     }
 
-    /// The step that such an entry makes behind another one.
+    /// The step that results from appending such an entry.
     pub fn next(&self, before: &Step, time: Timestamp, operations: &[Operation], note: &[u8]) -> Step {
         let (at, record) = entry(&self.row, before.at, time, operations, note);
         let mut content = before.content.clone();
@@ -114,20 +114,20 @@ impl History {
         })
     }
 
-    /// An object with some of the entries behind a step.
+    /// A log object with entries that follow a step.
     pub fn log(&self, before: &Step, steps: &[Step]) -> (String, Bytes) {
         let records: Vec<u8> = steps.iter().flat_map(|step| step.record.clone()).collect();
         let (name, object) = encode_log(self.folder(), self.row.generation, before.at, &records);
         (name.in_folder(self.folder()), object)
     }
 
-    /// An object with the entries from one place among all on, up to another one.
+    /// A log object with the entries from index `from` to `to`.
     pub fn log_of(&self, from: usize, to: usize) -> (String, Bytes) {
         let before = if from == 0 { &self.begin } else { &self.steps[from - 1] };
         self.log(before, &self.steps[from..to])
     }
 
-    /// The objects of a base as of an entry, the manifest last.
+    /// The objects of a snapshot as of an entry, the manifest last.
     pub fn base(&self, step: usize, writer: u64, is_sure: bool) -> Vec<(String, Bytes)> {
         let step = &self.steps[step];
         let time = self.steps.iter().filter(|one| one.at.slot <= step.at.slot).map(|one| one.time).max();
@@ -139,7 +139,7 @@ impl History {
     }
 }
 
-/// An entry behind another one: its place, and its record as objects hold it.
+/// The next entry's position and archived record.
 pub fn entry(
     row: &PartitionRow,
     before: Position,
@@ -180,14 +180,14 @@ pub fn delete(key: &[u8]) -> Operation {
     Operation::Delete { key: Rc::from(key) }
 }
 
-/// Partitions that are written at random, and split. `step` is the most time between two entries.
+/// Randomly written and split partitions. `step` is the maximum time between entries.
 pub fn random_table(random: &mut Random, step: u64) -> Vec<History> {
     let (mut open, mut done, mut ids) = (vec![History::new(whole(1))], Vec::new(), 1);
     while let Some(mut history) = open.pop() {
         for _ in 0..2 + random.below(20) {
             let time = Timestamp(history.time().0 + 1 + random.below(step));
             let key = [random.below(250) as u8 + 1, 9];
-            // Consensus makes entries that change nothing, and some that have no time.
+            // Consensus writes no-op entries, some without a timestamp.
             match random.below(8) {
                 0 => history.write(Timestamp(0), &[], &[]),
                 1 => history.write(time, &[], &[]),
@@ -207,7 +207,7 @@ pub fn random_table(random: &mut Random, step: u64) -> Vec<History> {
     done
 }
 
-/// An object store, and where its calls run.
+/// An object store and its runtime.
 pub struct Rig {
     pub runtime: TestRuntime,
     pub disk: MemoryDisk,
@@ -232,7 +232,7 @@ impl Rig {
         }
     }
 
-    /// Says where a partition comes from.
+    /// Records a partition's parent.
     pub fn put_parent(&self, history: &History) {
         self.put(history.row.parent.map(|parent| (history.folder().parent(parent), Bytes::new())));
     }
@@ -243,7 +243,7 @@ pub fn hash(content: &Content) -> u128 {
     content.iter().fold(0, |sum, (key, image)| sum.wrapping_add(item_hash(key, image)))
 }
 
-/// Items as the content that they are.
+/// Collects items into a content map.
 pub fn content(items: &[Item]) -> Content {
     items.iter().map(|item| (item.key.to_vec(), item.image.to_vec())).collect()
 }

@@ -1,4 +1,4 @@
-//! A rebuild takes as much memory as it may, however much there is.
+//! A rebuild stays within its memory limit, regardless of the data size.
 
 use super::history::{CLUSTER, Rig, entry, put, whole};
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use std::rc::Rc;
 
 const MIB: usize = 1024 * 1024;
 
-/// Objects that take as much memory as they have bytes, and the most that these were.
+/// A store whose objects use exactly their size in memory, and that tracks the peak.
 #[derive(Clone, Default)]
 struct Scratch {
     objects: Rc<RefCell<BTreeMap<String, Bytes>>>,

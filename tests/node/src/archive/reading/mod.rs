@@ -1,4 +1,4 @@
-//! Archives that are read, held against a model of what partitions held.
+//! Checks archive reads against a model of partition contents.
 
 mod checks;
 mod heirs;

@@ -1,4 +1,4 @@
-//! What leads to content is found if it is there, and yields what the partition held.
+//! A rebuild finds a restore chain whenever one exists, and reproduces the partition's contents.
 
 use super::history::{Content, History, Rig, Step, content, hash, put, random_table, whole};
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use evenkeel_model::{PartitionId, Slot, Source, Timestamp};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-/// Rebuilds what is wanted, again without what turns out to be spoilt.
+/// Rebuilds, retrying without objects found to be corrupt.
 pub fn rebuilt(rig: &Rig, wanted: &Wanted, memory_bytes: usize) -> Result<(Rebuilt, Content), RebuildError> {
     let mut wanted = wanted.clone();
     loop {
@@ -28,13 +28,13 @@ pub fn rebuilt(rig: &Rig, wanted: &Wanted, memory_bytes: usize) -> Result<(Rebui
     }
 }
 
-/// Which objects of a partition are whole, and which names there are.
+/// A partition's intact objects and listed names.
 struct Known<'a> {
     table: &'a [History],
     logs: Vec<(Folder, LogName)>,
     bases: Vec<(Folder, BaseName)>,
     parents: BTreeSet<String>,
-    /// The greatest slot of which a name tells, also one of a damaged object.
+    /// The highest slot in any object name, including corrupt objects.
     seen: Vec<(Folder, Slot)>,
 }
 
@@ -73,13 +73,13 @@ impl<'a> Known<'a> {
         self.table.iter().find(|other| Some(other.row.id) == history.row.parent)
     }
 
-    /// Whether all entries behind a slot are there, up to another one.
+    /// Whether all entries after `from` up to `to` are archived.
     fn covers(&self, history: &History, from: Slot, to: Slot) -> bool {
         let own = self.logs.iter().filter(|(folder, _)| *folder == history.folder());
         cover(&own.map(|(_, log)| *log).collect::<Vec<_>>(), from.next(), to)
     }
 
-    /// Whether something leads to an entry of a partition: a base that is early enough, or all before it.
+    /// Whether an entry is reachable, from an early enough snapshot or from the full history.
     fn leads(&self, history: &History, to: Slot, until: Until) -> bool {
         let is_early = |base: &BaseName| match until {
             Until::Time(time) => base.time <= time,
@@ -94,13 +94,13 @@ impl<'a> Known<'a> {
             || self.covers(history, history.begin.at.slot, to) && self.parent(history).is_none_or(comes_from)
     }
 
-    /// Whether something leads to the end of a partition that was split.
+    /// Whether the end of a split partition is reachable.
     fn ends(&self, history: &History, until: Until) -> bool {
         let end = history.last().at.slot;
         self.covers(history, Slot(end.0 - 1), end) && self.leads(history, end, until)
     }
 
-    /// Whether what is wanted is there; if so, as of which entry of which partition.
+    /// The partition and entry that satisfy the request, if archived.
     fn find(&self, history: &'a History, until: Until) -> Option<(&'a History, &'a Step)> {
         let begin = history.begin.at.slot;
         let parent = self.parent(history);
@@ -133,7 +133,7 @@ impl<'a> Known<'a> {
     }
 }
 
-/// Stores a partition in logs and bases. In one of `holes` cases a log is left out.
+/// Stores a partition as logs and snapshots, omitting one log in `holes`.
 fn archive(rig: &Rig, history: &History, random: &mut Random, holes: u64) {
     rig.put_parent(history);
     let (mut at, steps) = (0, history.steps.len());
@@ -154,7 +154,7 @@ fn archive(rig: &Rig, history: &History, random: &mut Random, holes: u64) {
     }
 }
 
-/// Stores entries that were never chosen, behind some that nobody has any more.
+/// Stores entries that were never chosen, after entries that no longer exist.
 fn archive_rivals(rig: &Rig, history: &History, random: &mut Random) {
     let steps = history.steps.len();
     let fork = random.below(steps as u64) as usize;
@@ -169,7 +169,7 @@ fn archive_rivals(rig: &Rig, history: &History, random: &mut Random) {
     }
 }
 
-/// All that can be wanted from a partition.
+/// All possible rebuild limits for a partition.
 pub fn all_untils(history: &History) -> Vec<Until> {
     let slots = 1..=history.last().at.slot.0 + 1;
     let times = history.steps.iter().flat_map(|step| [step.time.0.saturating_sub(1), step.time.0]);
@@ -179,13 +179,13 @@ pub fn all_untils(history: &History) -> Vec<Until> {
     [Until::End].into_iter().chain(slots.map(|slot| Until::Slot(Slot(slot)))).chain(times).collect()
 }
 
-/// What is wanted from a partition in its own range of keys.
+/// A rebuild request for a partition's own key range.
 pub fn wanted(history: &History, until: Until) -> Wanted {
     let (lower, upper) = (history.row.lower.clone(), history.row.upper.clone());
     Wanted { lower, upper, ..Wanted::all(history.folder(), until) }
 }
 
-/// Asks for everything, and compares what comes out with what partitions held.
+/// Runs every possible rebuild and compares it with the model.
 fn check<'a>(rig: &Rig, table: &'a [History], damaged: &BTreeSet<String>, is_exact: bool, name: &str) {
     let known = Known::new(rig, table, damaged);
     for history in table {

@@ -1,4 +1,4 @@
-//! What is promised can be restored, whatever was deleted; and what nobody needs goes.
+//! Garbage collection deletes unneeded objects and keeps every guaranteed restore possible.
 
 use super::history::{CLUSTER, Content, History, Rig, TABLE, put, random_table, whole};
 use super::rebuilding::{all_untils, rebuilt, wanted};
@@ -19,7 +19,7 @@ const HOUR_NS: u64 = 3600 * 1_000_000_000;
 const DAY_NS: u64 = 24 * HOUR_NS;
 const DAY_MS: u64 = DAY_NS / 1_000_000;
 
-/// Stores a partition in small logs, with many bases.
+/// Stores a partition in small logs, with many snapshots.
 fn archive(rig: &Rig, history: &History, random: &mut Random) {
     rig.put_parent(history);
     let (mut at, steps) = (0, history.steps.len());
@@ -99,7 +99,7 @@ fn what_is_promised_stays_whenever_the_deletion_is_interrupted() {
     }
 }
 
-/// A partition with an entry a day.
+/// A partition with one entry per day.
 fn daily(history: &mut History, days: u64) {
     for _ in 0..days {
         history.write(Timestamp(history.time().0 + DAY_NS), &[put(b"key", b"")], &[]);
@@ -126,7 +126,7 @@ fn a_window_needs_the_newest_sure_base_a_spare_one_and_all_logs_from_there() {
         partition: PartitionId(5),
     });
     rig.put(gaps.map(|gap| (gap.in_folder(history.folder()), Bytes::new())));
-    // A day less is promised: by day 31 there are bases of days 5, 15, 25 and 30, the last of which is not sure.
+    // The window shrinks by a day. By day 31 there are snapshots of days 5, 15, 25 and 30, the last unconfirmed.
     let done = tidied(&rig, 32, 0);
     let stays: Vec<&String> =
         logs[3..].iter().chain(bases[1..].iter().flatten()).map(|(name, _)| name).collect();
@@ -187,7 +187,7 @@ fn a_table_goes_when_the_catalogue_the_window_and_all_backups_are_done_with_it()
     };
     catalogue.write(Timestamp(1), &[row], &[]);
     rig.put([catalogue.log_of(0, 1)]);
-    // The table with id 12 may be younger than what is known of the catalogue.
+    // Table 12 may be newer than the catalogue snapshot.
     for (table, partition) in [(TABLE, 5), (TableId(12), 13)] {
         let mut history = History::new(PartitionRow { table, ..whole(partition) });
         daily(&mut history, 3);

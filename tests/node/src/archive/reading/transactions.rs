@@ -1,4 +1,4 @@
-//! A transaction is in content as of a time as a whole or not at all.
+//! A point-in-time restore includes all of a transaction or none of it.
 
 use super::history::{History, Rig, delete, put, whole};
 use super::rebuilding::rebuilt;
@@ -6,8 +6,7 @@ use evenkeel_archive::{Lacking, RebuildError, Until, Wanted};
 use evenkeel_model::aside::{Aside, Margin};
 use evenkeel_model::{StoredHeader, Timestamp};
 
-/// What an entry says that changes what transactions have left: how many items wait, and when that was decided what it
-/// commits.
+/// Transaction entry metadata: the number of prepared items and the decision time.
 fn standing(prepared: u8, decided: u64) -> Vec<u8> {
     [&[7, 1, prepared, 0, 0, 0, 0][..], &decided.to_le_bytes()].concat()
 }

@@ -1,4 +1,4 @@
-//! The archive of a cluster in memory, as far as the control plane hears of it: what its nodes answer.
+//! A fake archive: the responses that nodes give the control plane.
 
 use super::TestShard;
 use evenkeel_control::CallError;
@@ -8,22 +8,22 @@ use evenkeel_wire::message::{ArchiveState, ArchiveUpTo, BeginWithContent};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
-/// What founders say while they take content in.
+/// The status message of a replica that is loading data.
 pub const TAKING_IN: &str = "40 of 100 MB";
-/// What they say if there is none.
+/// The error message if the data is missing.
 pub const LACKING: &str = "the archive of partition 7 lacks the entries from slot 3 to 5";
 
 #[derive(Default)]
 pub struct Archive {
-    /// Whether nodes keep one.
+    /// Whether nodes have an archive.
     pub is_kept: Cell<bool>,
-    /// The partitions whose leaders do not get done.
+    /// The partitions whose archiving never completes.
     pub held_up: RefCell<BTreeSet<PartitionId>>,
-    /// Founders do not get done.
+    /// Restores never complete.
     pub is_slow: Cell<bool>,
-    /// It does not have what it should.
+    /// The archive has lost data.
     pub is_lost: Cell<bool>,
-    /// Which partitions it has taken, up to which time.
+    /// The archived partitions and times.
     pub taken: RefCell<BTreeSet<(PartitionId, Timestamp)>>,
 }
 
@@ -40,13 +40,13 @@ impl Archive {
         if self.is_kept.get() { Ok(()) } else { Err(refused(at, "this node keeps no archive")) }
     }
 
-    /// What a core says of it.
+    /// A core's archive state.
     pub fn state(&self, at: Place) -> Result<ArchiveState, CallError> {
         self.check(at)?;
         Ok(ArchiveState { is_on: true, ..ArchiveState::default() })
     }
 
-    /// Takes what a partition holds, if it is led on this shard.
+    /// Archives a partition, if it is led on this shard.
     pub fn take(&self, at: Place, shard: &TestShard, order: &ArchiveUpTo) -> Result<(), CallError> {
         self.check(at)?;
         let partition = shard.serving(order.partition, order.generation);
@@ -60,7 +60,7 @@ impl Archive {
         Ok(())
     }
 
-    /// Has a partition begin with what is there: nothing, as of some slot.
+    /// Restores a partition with no items, as of some slot.
     pub async fn give(
         &self,
         at: Place,

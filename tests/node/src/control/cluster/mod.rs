@@ -33,11 +33,11 @@ use std::future::{Future, ready};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a node may be down before its copies are made on others.
+/// How long a node may be down before its replicas are rebuilt elsewhere.
 pub const REPLACE_AFTER: Duration = Duration::from_secs(20);
 /// How long a message takes.
 const DELAY: Duration = Duration::from_micros(200);
-/// How long a slow node takes to make a member.
+/// How long a slow node takes to create a replica.
 const MADE_SLOWLY_IN: Duration = Duration::from_millis(400);
 
 type TestSuccession = Succession<MemoryDisk, TestRuntime>;
@@ -57,20 +57,20 @@ pub struct Machine {
 pub struct Network {
     runtime: TestRuntime,
     machines: RefCell<BTreeMap<u32, Rc<Machine>>>,
-    /// The node that nobody hears, and that hears nobody.
+    /// The node that is isolated from the network.
     pub cut_off: Cell<Option<u32>>,
-    /// The node that is told nothing about its groups, while its core exchanges support with others.
+    /// The node that receives no group messages but still exchanges heartbeats.
     pub uninformed: Cell<Option<u32>>,
-    /// The node that takes its time to make members.
+    /// The node that creates replicas slowly.
     pub slow: Cell<Option<u32>>,
-    /// Whether leaders are too busy to say what becomes of members that they do not count.
+    /// Whether leaders are too busy to respond to orphan polls.
     pub are_leaders_busy: Cell<bool>,
-    /// The members that nodes had others make, in order.
+    /// The replicas whose remote creation was requested, in order.
     pub ordered: RefCell<Vec<(PartitionId, MemberId)>>,
     pub archive: Archive,
 }
 
-/// What one node has of the network.
+/// One node's network endpoint.
 struct Port {
     network: Rc<Network>,
     own: Place,
@@ -81,7 +81,7 @@ impl Network {
         self.machines.borrow().get(&node.0).cloned()
     }
 
-    /// A machine, as another one reaches it.
+    /// A machine, if it is reachable from another.
     fn reach(&self, from: NodeId, to: NodeId) -> Option<Rc<Machine>> {
         let is_cut = from != to && [from, to].iter().any(|node| self.cut_off.get() == Some(node.0));
         self.machine(to).filter(|_| !is_cut && self.machine(from).is_some())
@@ -104,7 +104,7 @@ impl Outbox for Port {
 }
 
 impl Port {
-    /// Reaches another node, which takes a moment; one that is gone does not answer for long.
+    /// Connects to another node after a short delay, or times out if it is down.
     async fn reach(&self, at: Place) -> Result<Rc<Machine>, CallError> {
         self.network.runtime.sleep(DELAY).await;
         match self.network.reach(self.own.node, at.node) {
@@ -116,7 +116,7 @@ impl Port {
         }
     }
 
-    /// Gives an order to what changes the members of groups on another node.
+    /// Sends a command to another node's reconfigurator.
     async fn order(
         &self,
         at: Place,
@@ -249,7 +249,7 @@ impl Machine {
         self.shard.partitions().into_iter().find(|partition| partition.row().id == id)
     }
 
-    /// Sets the control plane to work if the catalogue is here.
+    /// Starts the control plane if the catalogue is here.
     fn start_control(&self, own: Place) {
         let Some(partition) = self.serving(PartitionId::CATALOGUE) else { return };
         let former = self.control.borrow().clone();
@@ -273,17 +273,17 @@ impl Machine {
     }
 }
 
-/// Nodes, numbered from 1, in three zones by turns. The first three hold the catalogue.
+/// Nodes numbered from 1, assigned round-robin to three zones. The first three host the catalogue.
 pub struct Cluster {
     pub runtime: TestRuntime,
     pub network: Rc<Network>,
     disks: BTreeMap<u32, MemoryDisk>,
-    /// Something to wait with: the disks of nodes need no help.
+    /// A dummy disk for waiting; the nodes' disks complete by themselves.
     disk: MemoryDisk,
 }
 
 impl Drop for Cluster {
-    /// Tasks and nodes hold each other.
+    /// Breaks the reference cycle between tasks and nodes.
     fn drop(&mut self) {
         self.network.machines.borrow_mut().clear();
         self.runtime.stop();
@@ -305,7 +305,7 @@ fn address(node: u32) -> NodeAddress {
 }
 
 impl Cluster {
-    /// A cluster of so many nodes, whose catalogue is founded with this many members.
+    /// A cluster of `nodes` nodes whose catalogue has `founders` initial members.
     pub fn new(nodes: u32, founders: u32) -> Cluster {
         let runtime = TestRuntime::new(1);
         let network = Rc::new(Network {
@@ -349,7 +349,7 @@ impl Cluster {
         self.runtime.pass(&self.disk, duration);
     }
 
-    /// Lets time pass until something holds, at most for this long; yields how long it took.
+    /// Runs until a condition holds or the timeout expires. Returns the elapsed time.
     pub fn until(&self, patience: Duration, holds: impl Fn(&Cluster) -> bool) -> Option<Duration> {
         let step = Duration::from_millis(50);
         let steps = patience.as_millis() / step.as_millis();
@@ -381,7 +381,7 @@ impl Cluster {
         self.set_to_work(&machine, own);
     }
 
-    /// What a node does for as long as it runs.
+    /// Starts a node's background tasks.
     fn set_to_work(&self, machine: &Rc<Machine>, own: Place) {
         let succession = machine.succession.clone();
         machine.runtime.spawn(async move { stand_in_for_failed(&succession).await });
@@ -409,18 +409,18 @@ impl Cluster {
         self.disks[&node].set_full(true);
     }
 
-    /// Ends a node at once.
+    /// Kills a node.
     pub fn kill(&mut self, node: u32) {
         let machine = self.network.machines.borrow_mut().remove(&node).unwrap();
         machine.runtime.end_life();
         let disk = self.disks.get_mut(&node).unwrap();
         *disk = disk.cut_power(|_, _, _| true);
         disk.set_automatic(true);
-        // Its tasks notice that they are over, and let go of it.
+        // Let its tasks notice the shutdown and release it.
         self.pass(DELAY);
     }
 
-    /// The control plane beside the leader of the catalogue.
+    /// The catalogue leader's control plane.
     pub fn control(&self) -> Rc<Control> {
         let leads = |cluster: &Cluster| cluster.leading().is_some();
         assert!(self.until(10 * SECOND, leads).is_some(), "nobody leads the catalogue");
@@ -435,12 +435,12 @@ impl Cluster {
         leader?.control.borrow().clone()
     }
 
-    /// Has a node join the cluster.
+    /// Registers a node.
     pub fn join(&self, node: u32) {
         self.join_for(node, None);
     }
 
-    /// Has a node join the cluster, in the place of another one if that is named.
+    /// Registers a node, optionally as another's replacement.
     pub fn join_for(&self, node: u32, replaces: Option<NodeId>) {
         let message = RegisterNode { node: address(node), store: node.into(), replaces };
         let frame = frame::open(encode(&message, 0, 0)).unwrap();
@@ -453,7 +453,7 @@ impl Cluster {
         self.create_table_within(10 * SECOND, name);
     }
 
-    /// The same, but waits no longer than this until its groups are made.
+    /// The same, with a timeout for creating its groups.
     pub fn create_table_within(&self, patience: Duration, name: &str) {
         let partition = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
         let table = CreateTable {
@@ -482,14 +482,14 @@ impl Cluster {
         self.run(machine.port.partition_row(id)).unwrap().is_some()
     }
 
-    /// The row of a partition, if there is one and somebody leads the catalogue.
+    /// A partition's row, if it exists and the catalogue has a leader.
     pub fn row(&self, id: PartitionId) -> Option<PartitionRow> {
         let catalogue = self.machine(self.led_by(PartitionId::CATALOGUE)?).serving(PartitionId::CATALOGUE)?;
         let stored = self.run(catalogue.get(&partition_key(id))).ok()??;
         Some(PartitionRow::from_attributes(&ItemView::check(&stored).unwrap().to_attributes()).unwrap())
     }
 
-    /// What nodes have of the halves of a partition, by id.
+    /// The ids of a partition's children on any node.
     pub fn halves(&self, whole: PartitionId) -> BTreeSet<PartitionId> {
         let machines = self.network.machines.borrow();
         let partitions = machines.values().flat_map(|machine| machine.shard.partitions());
@@ -502,20 +502,20 @@ impl Cluster {
         self.led_by(id).unwrap()
     }
 
-    /// The node that leads a group, if one does for certain.
+    /// The node of a group's confirmed leader, if any.
     pub fn led_by(&self, id: PartitionId) -> Option<u32> {
         let machines = self.network.machines.borrow();
         machines.iter().find_map(|(&node, machine)| machine.serving(id)?.serves().then_some(node))
     }
 
-    /// Has the leader of a group begin to replace a member, without the control plane.
+    /// Starts a member replacement on a group's leader, bypassing the control plane.
     pub fn replace(&self, partition: PartitionId, lost: &Seat, to: Place, kind: MemberKind) {
         let order = ReplaceMember { partition, generation: GENERATION, lost: lost.member, to, kind };
         let begun = self.machine(self.leader(partition)).succession.replace(&order);
         assert!(matches!(begun, Err(Unfinished::UnderWay(_))), "{begun:?}");
     }
 
-    /// Lets time pass until a node has a member of a partition, and hardly longer; yields which one.
+    /// Runs just until a node has a replica of a partition. Returns its member id.
     pub fn until_made(&self, partition: PartitionId, at: Place) -> MemberId {
         let made = (0..10_000).find_map(|_| {
             self.pass(DELAY / 2);
@@ -534,7 +534,7 @@ impl Cluster {
         self.network.machines.borrow().values().map(|machine| machine.shard.unsettled().len()).sum()
     }
 
-    /// Members of groups on a node, whether their groups count them or not.
+    /// The replicas on a node, including orphans.
     pub fn held(&self, node: u32) -> usize {
         self.machine(node).shard.partition_count()
     }

@@ -30,7 +30,7 @@ pub const PATIENCE: Duration = Duration::from_secs(1);
 /// More steps of disk and clock than lie between two writes to the catalogue, as long as there is a next one.
 const MOVES_MAX: usize = 2000;
 
-/// The shards of the node. Those that are reached by messages can be away.
+/// The node's shards. Remote ones can be made unreachable.
 pub struct Node {
     runtime: TestRuntime,
     pub shards: [Rc<TestShard>; 2],
@@ -38,15 +38,14 @@ pub struct Node {
     pub groups: Groups,
 }
 
-/// What the partitions here are told of duties, and say of indexes. Nobody follows their changes, so it is not they who say
-/// it.
+/// Fakes the partitions' handling of table features and index progress, since no workers run here.
 #[derive(Default)]
 pub struct Groups {
     /// The row of its table that each of them knows.
     pub told: RefCell<BTreeMap<PartitionId, TableRow>>,
-    /// They cannot be told anything.
+    /// They accept no updates.
     pub are_deaf: Cell<bool>,
-    /// Only those of `filled` have sent indexes all their items.
+    /// Only those in `filled` have finished their backfill.
     pub are_slow: Cell<bool>,
     pub filled: RefCell<BTreeSet<PartitionId>>,
 }
@@ -59,7 +58,7 @@ impl Node {
         }
     }
 
-    /// Has a shard carry out an order. It does so even if whoever gave it is lost meanwhile.
+    /// Runs a command on a shard, to completion even if the caller is lost.
     async fn carry_out<T: 'static>(&self, order: impl Future<Output = T> + 'static) -> T {
         let (tell, told) = oneshot::channel();
         self.runtime.spawn(async move {
@@ -68,7 +67,7 @@ impl Node {
         told.await.unwrap()
     }
 
-    /// The member of a partition on a shard, if it answers for it.
+    /// A partition's serving replica on a shard, if any.
     fn partition(
         &self,
         at: Place,
@@ -84,7 +83,7 @@ fn refusal(place: Place, error: &CreateError) -> CallError {
     CallError::Refused { place, message: error.to_string() }
 }
 
-/// The answer to orders about other members of a group: there are none here.
+/// The response to membership commands: groups here have one member.
 fn sole(place: Place) -> Reply<'static, ()> {
     let message = "its groups have one member each".to_owned();
     Box::pin(async move { Err(CallError::Refused { place, message }) })
@@ -161,7 +160,7 @@ impl Members for Node {
             let partition = self.partition(at, asked.partition, asked.generation)?;
             let (groups, row) = (&self.groups, partition.row());
             let is_filled = !groups.are_slow.get() || groups.filled.borrow().contains(&row.id);
-            // Halves know what the whole knew.
+            // Children inherit the parent's state.
             let told = groups.told.borrow();
             let told = told.get(&row.id).or_else(|| told.get(&row.parent?));
             let indexes = told.into_iter().flat_map(|table| table.duties.followed());
@@ -193,14 +192,14 @@ pub struct World {
     pub nodes: Rc<Nodes>,
     pub catalogue: Rc<TestPartition>,
     pub control: Rc<Control>,
-    /// What the control plane runs on.
+    /// The control plane's runtime.
     pub life: TestRuntime,
     /// The shard that the control plane reaches without messages.
     own: Place,
 }
 
 impl Drop for World {
-    /// Tasks and shards hold each other.
+    /// Breaks the reference cycle between tasks and shards.
     fn drop(&mut self) {
         self.runtime.stop();
     }
@@ -240,7 +239,7 @@ impl World {
         let register = frame::open(encode(&register, 0, 0)).unwrap();
         let registered = control.register_node(decode::<RegisterNode>(&register).unwrap());
         runtime.block_on(&disk, registered).unwrap();
-        // By then the control plane has read the catalogue and hears reports.
+        // By then the control plane has read the catalogue and accepts heartbeats.
         runtime.pass(&disk, Duration::from_millis(200));
         World { runtime, disk, node, nodes, catalogue, control, life, own }
     }
@@ -254,7 +253,7 @@ impl World {
         self.runtime.block_on(&self.disk, future)
     }
 
-    /// Lets the catalogue apply so many more entries, and hardly any other. Yields whether there were as many.
+    /// Runs just until the catalogue has applied `entries` more entries. Returns whether it did.
     pub fn apply(&self, entries: u64) -> bool {
         let end = self.catalogue.applied().0 + entries;
         let is_there = || self.catalogue.applied().0 >= end;
@@ -270,8 +269,8 @@ impl World {
         is_there()
     }
 
-    /// The control plane is lost in the middle of whatever it does, and another one goes on. As whoever comes to lead the
-    /// catalogue, that one begins when everything that was proposed before is applied.
+    /// Kills the control plane mid-operation and starts another. Like a new leader, that waits until all earlier
+    /// proposals are applied.
     pub fn lose_control(&mut self) {
         self.life.end_life();
         let end = self.catalogue.report().end;
@@ -296,7 +295,7 @@ impl World {
     }
 }
 
-/// Sets a control plane to work.
+/// Starts a control plane.
 fn start(
     life: &TestRuntime,
     node: &Rc<Node>,

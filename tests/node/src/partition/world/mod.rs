@@ -1,7 +1,7 @@
-//! Cores with one member each of one group, on disks in memory, a small network and virtual time.
+//! One group with a replica per core, on in-memory disks, a simulated network and virtual time.
 //!
-//! The network delays, loses and repeats messages, and can be cut. A disk's writes complete in any order
-//! when nothing else is ready. A core that crashes loses its tasks and the writes that were under way.
+//! The network delays, drops and duplicates messages, and can be partitioned. Disk writes complete in any order when
+//! nothing else is ready. A crashed core loses its tasks and in-flight writes.
 
 mod requests;
 mod tables;
@@ -28,7 +28,7 @@ pub use requests::*;
 pub use tables::*;
 
 pub const ID: PartitionId = PartitionId(7);
-/// Interval between marks of a group that receives writes.
+/// Interval between consistency points of a group that receives writes.
 pub const MARK_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Keys and stored items.
@@ -39,7 +39,7 @@ pub type Shaper = Box<dyn Fn(usize, usize, &GroupMessage) -> Option<Duration>>;
 /// Changes the configuration of a core.
 pub type Tuning = fn(&mut EngineConfig, &mut CoreConfig);
 
-/// What happens to messages.
+/// Network faults and message counters.
 pub struct Network {
     runtime: TestRuntime,
     random: RefCell<Random>,
@@ -58,9 +58,9 @@ pub struct Network {
     /// Messages that carried entries to be accepted, and those that acknowledged entries.
     pub accepts: Cell<u64>,
     pub acknowledgements: Cell<u64>,
-    /// Messages that only said what is chosen.
+    /// Commit notices.
     pub notices: Cell<u64>,
-    /// A core with a program that does not know splits.
+    /// A core running a release without split support.
     pub old: Cell<Option<usize>>,
     pub shaper: RefCell<Option<Shaper>>,
 }
@@ -84,7 +84,7 @@ impl Network {
     }
 }
 
-/// The way out of one core.
+/// One core's outbox.
 struct Link {
     network: Rc<Network>,
     from: usize,
@@ -157,7 +157,7 @@ pub struct World {
     pub network: Rc<Network>,
     disks: Vec<MemoryDisk>,
     pub engines: Vec<Option<Engine<MemoryDisk, TestRuntime>>>,
-    /// The lives of the cores that are up.
+    /// The runtimes of the running cores.
     lives: Vec<Option<TestRuntime>>,
     tail_bytes_max: u64,
     /// No time passes while a disk has anything to do.
@@ -167,7 +167,7 @@ pub struct World {
 }
 
 impl Drop for World {
-    /// Tasks and cores hold each other, and with them the disks.
+    /// Breaks the reference cycle between tasks and cores, which also holds the disks.
     fn drop(&mut self) {
         self.network.shards.borrow_mut().iter_mut().for_each(|shard| *shard = None);
         self.engines.clear();
@@ -181,7 +181,7 @@ impl World {
         World::with_referee(seed, tail_bytes_max, None)
     }
 
-    /// The same, on cores that ask a referee.
+    /// The same, with a verifier.
     pub fn with_referee(seed: u64, tail_bytes_max: u64, referee: Option<Rc<dyn Referee>>) -> World {
         World::tuned(seed, tail_bytes_max, referee, |_, _| ())
     }
@@ -230,14 +230,14 @@ impl World {
         self.create_of(ID, core, member);
     }
 
-    /// Creates a member of another group with the same founders.
+    /// Creates a replica of another group with the same initial members.
     pub fn create_of(&mut self, id: PartitionId, core: usize, member: Member) {
         let (shard, founders) = (self.shard(core), [seat(0), seat(1), seat(2)]);
         let row = encode_item(&PartitionRow { id, ..row() }.to_attributes());
         self.runtime.block_on(&self.disks[core], shard.create_member(id, &row, &founders, member)).unwrap();
     }
 
-    /// Has a leader reserve a number for a new member.
+    /// Reserves a member id on a leader.
     pub fn reserve_number(&mut self, leader: usize) -> MemberId {
         let partition = self.partition(leader);
         self.run(Duration::from_secs(5), async move { partition.membership().reserve_number().await })
@@ -272,7 +272,7 @@ impl World {
         self.network.shards.borrow_mut()[core] = Some(Rc::new(shard));
     }
 
-    /// Stops a core at once; some sectors of the writes under way are on its disk.
+    /// Crashes a core. Only some sectors of its in-flight writes persist.
     pub fn crash(&mut self, core: usize) {
         self.lives[core].take().into_iter().for_each(|life| life.end_life());
         self.network.shards.borrow_mut()[core] = None;
@@ -292,7 +292,7 @@ impl World {
         self.disks[core].cut_power(|_, _, _| false)
     }
 
-    /// Gives a core that is down the copy of a disk.
+    /// Restores a stopped core's disk from an image.
     pub fn put_back(&mut self, core: usize, copy: MemoryDisk) {
         assert!(!self.is_up(core));
         self.disks[core] = copy;
@@ -327,7 +327,7 @@ impl World {
         disk.rot(FileId::Segment(0), offset + 200, 1);
     }
 
-    /// Falsifies the content of a core while nobody writes, and leaves every checksum right.
+    /// Corrupts an idle core's data while keeping all checksums valid.
     pub fn falsify(&mut self, core: usize, key: &[u8], image: &[u8]) {
         let (_, mut items) = self.content(core);
         items.iter_mut().find(|item| item.0 == key).expect("there is such a key").1 = image.to_vec();
@@ -377,7 +377,7 @@ impl World {
         self.shard(core).serving(ID, GENERATION).unwrap()
     }
 
-    /// One turn: what is ready runs; then a write completes, or time moves.
+    /// Runs the ready tasks, then completes a write or advances time.
     pub fn turn(&mut self) {
         self.runtime.run_ready();
         let busy: Vec<usize> =
@@ -391,7 +391,7 @@ impl World {
         }
     }
 
-    /// Turns until `over` holds, at most for this long; returns whether it did.
+    /// Runs until `over` holds or the timeout expires. Returns whether it held.
     pub fn until(&mut self, patience: Duration, mut over: impl FnMut(&World) -> bool) -> bool {
         let end_ns = self.runtime.now_ns() + patience.as_nanos() as u64;
         while self.runtime.now_ns() < end_ns {
@@ -408,7 +408,7 @@ impl World {
         self.until(duration, |_| false);
     }
 
-    /// Runs a future with everything else, at most for this long.
+    /// Runs a future along with all other tasks, with a timeout.
     pub fn run<T: 'static>(
         &mut self,
         patience: Duration,
@@ -451,7 +451,7 @@ impl World {
         self.run(Duration::from_secs(5), reading).expect("an eventual read waits for nobody")
     }
 
-    /// What a member says of itself.
+    /// A description of a member's state.
     pub fn describe(&self, core: usize) -> String {
         let partition = self.partition(core);
         let redirect = partition.redirect();

@@ -1,5 +1,4 @@
-//! Requests that many tests make of a group: puts, reads, conditions, comparisons, and updates that count; and who
-//! answers for its halves.
+//! Shared test requests: puts, reads, conditions, comparisons, counter updates, and lookup of child leaders.
 
 use super::{ID, TestPartition, World, item, text};
 use crate::harness::SECOND;
@@ -9,27 +8,27 @@ use evenkeel_model::{AttributeValue, Attributes, ItemView, encode_item};
 use evenkeel_partition::{Change, Outcome, RequestToken, Terms, WriteError, Written};
 use std::rc::Rc;
 
-/// Puts an item with this text at a core; nothing if there is no answer.
+/// Puts an item with this text at a core; `None` on timeout.
 pub fn put(world: &mut World, core: usize, key: u8, value: &str) -> Option<Result<(), WriteError>> {
     let (partition, item) = (world.partition(core), item(value));
     world.run(5 * SECOND, async move { partition.put(&[key], &item).await })
 }
 
-/// The text that a strongly consistent read at a core finds; nothing if it is refused or not answered.
+/// The text from a strongly consistent read at a core; `None` on rejection or timeout.
 pub fn get(world: &mut World, core: usize, key: u8) -> Option<Option<String>> {
     let partition = world.partition(core);
     let read = world.run(5 * SECOND, async move { partition.get(&[key]).await })?;
     Some(read.ok()?.as_deref().map(text))
 }
 
-/// `count` rises by one; yields it as it was after this write.
+/// Increments `count` and returns its new value.
 pub async fn count_up(partition: &TestPartition, key: &[u8], token: RequestToken) -> Result<u64, WriteError> {
     let terms = Terms { return_new: Wanted::Item, token: Some(token), ..Terms::default() };
     let written = add_one(partition, key, terms).await?;
     Ok(count_of(&written.new.unwrap()))
 }
 
-/// Adds one to `count` of an item, which is made if it is not there.
+/// Increments an item's `count`, creating the item if absent.
 pub async fn add_one(partition: &TestPartition, key: &[u8], terms: Terms<'_>) -> Result<Written, WriteError> {
     let mut update = Update::default();
     update.actions.push(Action::Add(Path::attribute("count"), AttributeValue::N(1.into())));
@@ -50,7 +49,7 @@ pub fn text_is(value: &str) -> Vec<u8> {
     condition.encode()
 }
 
-/// Has a leader compare what all members hold now; yields the number of the comparison.
+/// Starts a consistency check on a leader. Returns its number.
 pub fn begin_comparison(world: &mut World, leader: usize) -> u64 {
     let is_idle = |world: &World| {
         let last = world.partition(leader).scrub().comparison();
@@ -68,7 +67,7 @@ pub fn count_of(image: &[u8]) -> u64 {
     }
 }
 
-/// The member that leads a half of the partition, once there is one.
+/// Waits for the leader of a child partition.
 pub fn half(world: &mut World, at: usize) -> Rc<TestPartition> {
     let find = |world: &World| {
         let here = |core| world.shard(core).heirs(ID).get(at).filter(|half| half.serves()).cloned();

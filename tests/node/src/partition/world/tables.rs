@@ -1,4 +1,4 @@
-//! Tables whose partitions do more than keep items, and keys as clients make them.
+//! Tables with features, and keys as clients encode them.
 
 use super::{ID, Items, World, row};
 use evenkeel_model::aside::Margin;
@@ -19,13 +19,13 @@ fn attribute(name: &str, key_type: KeyType) -> KeyAttribute {
     KeyAttribute { name: name.to_owned(), key_type }
 }
 
-/// A stream that is on since a version, and shows everything.
+/// A stream with old and new images, enabled at this version.
 pub fn stream(since: u64) -> Duties {
     let stream = Stream { view: StreamView::NewAndOldImages, since, made_ms: 0, is_on: true };
     Duties { stream: Some(stream), ..Duties::default() }
 }
 
-/// A global index by `group`, which holds nothing else.
+/// A keys-only global index on `group`.
 pub fn by_group(table: u64) -> Duties {
     let index = GlobalIndex {
         name: "byGroup".into(),
@@ -38,7 +38,7 @@ pub fn by_group(table: u64) -> Duties {
     Duties { global: vec![index], ..Duties::default() }
 }
 
-/// A local index by `value`, with the id 2, which holds nothing else.
+/// A keys-only local index on `value`, with id 2.
 pub fn by_value() -> Duties {
     let sort = attribute("value", KeyType::N);
     let index = LocalIndex { id: 2, name: "byValue".into(), sort, projection: Projection::KeysOnly };
@@ -59,7 +59,7 @@ pub fn table(version: u64, duties: Duties) -> Vec<u8> {
     encode_item(&table.to_attributes())
 }
 
-/// Has a member tell its group what the table has it do as of a version.
+/// Replicates this version of the table features through a member.
 pub fn renew(world: &mut World, core: usize, version: u64, duties: Duties) -> Result<(), WriteError> {
     let (partition, table) = (world.partition(core), table(version, duties));
     world
@@ -98,7 +98,7 @@ pub fn rows(world: &mut World, core: usize) -> Items {
     page.items.iter().map(|(key, image)| (key.to_vec(), image.to_vec())).collect()
 }
 
-/// Where the partition keeps rows of its own.
+/// The partition's system range.
 pub fn margin() -> Margin {
     Margin::of(&row().lower)
 }

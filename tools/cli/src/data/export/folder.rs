@@ -12,13 +12,13 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Stands in ARNs. Tables are in no region.
+/// A placeholder for ARNs; tables have no region.
 const REGION: &str = "us-east-1";
 
 /// An export that is being written.
 pub struct Folder {
     root: PathBuf,
-    /// Where its own files lie.
+    /// This export's directory.
     place: PathBuf,
     export: Export<fn() -> u64>,
     about: About,
@@ -67,7 +67,7 @@ impl Folder {
         }
     }
 
-    /// Writes what is missing; yields where the export is. Before that nobody takes it for a whole one.
+    /// Writes the remaining files, which mark the export complete, and returns its path.
     ///
     /// # Errors
     /// A file cannot be written.

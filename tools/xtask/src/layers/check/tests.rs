@@ -1,10 +1,10 @@
-//! The rules, shown to fail: a lawful graph, one change, the violation it must cause.
+//! Tests each rule: one change to a valid graph must cause its violation.
 
 use super::*;
 use crate::layers::graph::{Edge, Package};
 use crate::layers::rules::RULES;
 
-/// A workspace of every crate of the table with lawful dependencies, each mandated crate in use.
+/// A valid workspace with every crate in the table and every mandated crate in use.
 fn lawful() -> Graph {
     let mut graph = Graph::default();
     for known in RULES.crates {
@@ -64,7 +64,7 @@ fn cut(graph: &mut Graph, from: &str, to: &str) {
     graph.packages.get_mut(from).unwrap().edges.retain(|edge| edge.to != to);
 }
 
-/// Applies one change to the lawful graph and returns what the check then says.
+/// Applies one change to the valid graph and returns the violations.
 fn said_after(change: impl FnOnce(&mut Graph)) -> Vec<String> {
     let mut graph = lawful();
     change(&mut graph);
